@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from scheduler.gang import decision_machine, effects, events, queue_config, queues
+from scheduler.messages import refusal_messages
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, engine, placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots, topologies
@@ -596,7 +597,7 @@ def described(effect: effects.Effect, now: float, fleet: topologies.Topology) ->
             ]
         case effects.Wait(_, refused, _) | effects.Reject(_, refused, _):
             entry["reason"] = refused.reason.value
-            entry["says"] = str(refused)
+            entry["says"] = refusal_messages.summary(refused)
         case effects.Evict(_, _, why, _):
             entry["reason"] = why.value
         case _:

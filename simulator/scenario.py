@@ -10,6 +10,7 @@ from types import FrameType
 import numpy as np
 
 from scheduler.gang import effects, holdings, queue_config
+from scheduler.messages import refusal_messages
 from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
@@ -121,7 +122,9 @@ def run(
 
     def note(effect: effects.Effect, _: float) -> None:
         if isinstance(effect, effects.Wait):
-            waited.setdefault(effect.gang.name, Waited(effect.rejection.reason.value, str(effect.rejection)))
+            waited.setdefault(
+                effect.gang.name, Waited(effect.rejection.reason.value, refusal_messages.summary(effect.rejection))
+            )
 
     running = made.replay(log, note)
     busiest = Busiest(running.machine.snapshot.copy())

@@ -15,7 +15,7 @@ from typing import Any
 import structlog
 
 from scheduler.cluster import fleet
-from scheduler.gang import events
+from scheduler.gang import events, foreign_pods
 from scheduler.model import node_admission, nodes
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import PARTITION_MARK, WHOLE_GPU_MILLI, Gpu, whole_name
@@ -33,12 +33,6 @@ SLICES = 12
 
 LEAVING = "leaving"
 """Kind of the holders that are the devices of other drivers which a pod has that ends."""
-
-DETACHING = "detaching"
-"""Kind of the holders that are volumes which no pod of their node uses any more."""
-
-COMING = "daemon"
-"""Kind of the holders that stand in for pods which DaemonSets are about to make."""
 
 NO_ROOM = ("Insufficient ", "Too many pods")
 """How kube-scheduler says that a node has too little of a resource for a pod."""
@@ -166,7 +160,7 @@ class ForeignUsage:
             Those that are about to be detached, by name.
         """
         held: dict[str, tuple[tuple[str, int], ...]] = {
-            f"{DETACHING}/{node}/{name}": ((resource, 1),) for name, resource in unused
+            f"{foreign_pods.DETACHING}/{node}/{name}": ((resource, 1),) for name, resource in unused
         }
         gone = self.attached.pop(node, set())
         for holder, counted in (held | ({f"volumes/{node}": tuple(sorted(used.items()))} if used else {})).items():
@@ -221,7 +215,9 @@ class ForeignUsage:
     def users_of(self, holder: str) -> frozenset[str]:
         """Return the pods by UID that have to go before a holder gives back what it holds; a volume stands for its own."""
         kind, uid, *_ = holder.split("/")
-        return frozenset((uid,)) if kind in ("pod", LEAVING, DETACHING) else self.users.get(uid, frozenset())
+        return (
+            frozenset((uid,)) if kind in ("pod", LEAVING, foreign_pods.DETACHING) else self.users.get(uid, frozenset())
+        )
 
     def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
         """Yield that what some holders have is not about to be free after all."""
@@ -339,7 +335,7 @@ def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[s
 
 
 def _stand_in(node: str, pod: pods.Pod) -> str:
-    return f"{COMING}/{node}/{pod.owner.uid}"
+    return f"{foreign_pods.COMING}/{node}/{pod.owner.uid}"
 
 
 def _awaiting(pod: pods.Pod) -> str:

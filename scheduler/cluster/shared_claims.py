@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from scheduler.cluster import ownership, world
 from scheduler.model import names, node_admission, reasons
+from scheduler.model.causes import Cause
 from scheduler.objects import claims, nodes, pods, volumes
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.operators import batch_pod_groups
@@ -110,13 +111,16 @@ def advice(members: Sequence[pods.Pod], known: world.World) -> str:
 
 def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: world.World) -> reasons.Rejection:
     """Return a refusal that does not call the sum of several pods what one pod asks for: the engine sees only one."""
-    for pod in members if refusal.reason is reasons.Reason.POD_TOO_LARGE else ():
+    oversized = next((cause for cause in refusal.causes if cause.reason == "Oversized"), None)
+    if oversized is None:
+        return refusal
+    for pod in members:
         if beside := followers(pod, known):
             whole = together(pod, beside)
-            for amount in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
-                if (single := f"one pod asks for {amount} ") in refusal.detail:
-                    several = f"{len(beside) + 1} pods ask together for {amount} "
-                    return replace(refusal, detail=refusal.detail.replace(single, several))
+            if oversized.fact("each") in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
+                return refusal.replacing(
+                    oversized, Cause.of("Oversized", **dict(oversized.facts, pods=len(beside) + 1))
+                )
     return refusal
 
 

@@ -13,14 +13,13 @@ from scheduler.messages import (
     pod_rule_advice,
     share_advice,
     silent_nodes,
-    true_reasons,
     unavailable_nodes,
     wording,
 )
-from scheduler.model import causes
+from scheduler.model import causes, reasons
 
 UNKNOWN: dict[str, object] = {
-    "soon": False,
+    "refusal": reasons.Rejection("", reasons.Reason.GPUS),
     "for_kueue": False,
     "avoids_nodes": False,
     "reserved_until": {},
@@ -31,8 +30,6 @@ UNKNOWN: dict[str, object] = {
 
 def _found(finder: Any, *gang: Any, **given: Any) -> list[causes.Cause]:
     """Run a finder on the part of a `Wait` that is given; with a gang, whatever the reason of the refusal is."""
-    if "refusal" in given:
-        given["soon"] = true_reasons.says_soon(given["refusal"].detail)
     return list((finder.__wrapped__ if gang else finder)(SimpleNamespace(**UNKNOWN | given), *gang))
 
 

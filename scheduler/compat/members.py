@@ -74,6 +74,8 @@ def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
     for old in [old for old, new in renamed.items() if new == removed_parameters.IGNORED]:
         function = removed_parameters.accept(function, old.split(", "))
         del renamed[old]
+    for old in [old for old, new in renamed.items() if former_names.is_path(new)]:
+        function = resolve(renamed.pop(old))(function)
     if assigned := [old for old, new in renamed.items() if new == removed_parameters.ATTRIBUTE]:
         function = removed_parameters.assign(function, assigned)
         renamed = {old: new for old, new in renamed.items() if old not in assigned}

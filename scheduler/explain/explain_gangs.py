@@ -17,7 +17,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import answer_types, expected_starts, node_reservations
 from scheduler.gang import replacements
 from scheduler.lifecycle import tracked_gangs
-from scheduler.messages import gang_messages
+from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.objects import node_selection, nodes, pods
 from scheduler.placement import explanations, placements, scorings
@@ -446,8 +446,8 @@ def refused(rejection: reasons.Rejection) -> answer_types.Refusal:
         missing=rejection.missing,
         resource=rejection.resource,
         permanent=rejection.permanent,
-        detail=rejection.detail,
-        text=gang_messages.refusal_text(rejection),
+        detail=refusal_messages.detail(rejection),
+        text=refusal_messages.text(rejection),
     )
 
 

@@ -14,7 +14,7 @@ from scheduler.cluster import fleet, taken_accelerators
 from scheduler.explain import answer_types, explain_gangs, manifest
 from scheduler.gang import capacity_search, decision_machine, effects, events
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
-from scheduler.messages import gang_messages
+from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.node_rules import assigned_domains
 from scheduler.placement import explanations, placements, scorings
@@ -192,7 +192,7 @@ class Trial:
             level=place.level if place else "",
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
-            text=gang_messages.placed(place) if place else gang_messages.refusal_text(why) if why else "",
+            text=gang_messages.placed(place) if place else refusal_messages.text(why) if why else "",
             roles=explain_gangs.roles(gang),
             members=names.members(asked, place) if place else [],
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],

@@ -7,8 +7,9 @@ nothing tells how long a gang runs, it starts at once.
 
 from dataclasses import dataclass
 
-from scheduler.gang import deadlines, machine_state, queues, run_times
+from scheduler.gang import deadlines, machine_state, queues
 from scheduler.gang.constraints import separate_roles
+from scheduler.model.causes import Cause
 from scheduler.placement import placements
 from scheduler.snapshot import bulk
 
@@ -33,14 +34,11 @@ class Better:
     wanted_mb_s: int
     free_mb_s: int
 
-    def in_words(self) -> str:
-        """Say what the gang waits for.
-
-        >>> Better(0, 2400, 384_000, 12_000).in_words()
-        'waits up to 40 min for 384 GB/s; 12 GB/s is free now'
-        """
-        wait, wanted, free = run_times.span(self.until - self.since), self.wanted_mb_s / 1000, self.free_mb_s / 1000
-        return f"waits up to {wait} for {wanted:.0f} GB/s; {free:.0f} GB/s is free now"
+    @property
+    def cause(self) -> Cause:
+        """Return what the gang waits for."""
+        wait_s = self.until - self.since
+        return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
 
 
 def wait_for(

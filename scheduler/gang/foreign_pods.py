@@ -12,6 +12,12 @@ from dataclasses import dataclass, field, replace
 from scheduler.model import devices, gangs, node_admission
 from scheduler.snapshot import bulk, snapshots
 
+DETACHING = "detaching"
+"""Kind of the holders that are volumes which no pod of their node uses any more."""
+
+COMING = "daemon"
+"""Kind of the holders that stand in for pods which DaemonSets are about to make."""
+
 
 @dataclass(frozen=True, slots=True)
 class ForeignPod:

@@ -37,7 +37,8 @@ from scheduler.gang.constraints import (
 )
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
-from scheduler.model import gangs, node_admission, reasons
+from scheduler.model import causes, gangs, node_admission, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.placement.packing import separate_shares
@@ -48,8 +49,6 @@ KNOWN = 1000
 
 AFTER_OWNERS_S = 1e12
 """Who borrows counts as due so much later, which is after everybody else."""
-
-QUOTA_KEPT = "; what gets free of it is kept for this gang"
 
 
 @dataclass(slots=True, eq=False)
@@ -479,14 +478,10 @@ class MachineState:
     def _detailed(self, entry: queues.Waiting, refused: reasons.Rejection) -> reasons.Rejection:
         """Return the refusal of a shape as that of one gang, with what its place in the queue rests on."""
         if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.reservations.of(Purpose.QUOTA):
-            refused = replace(refused, detail=refused.detail + QUOTA_KEPT)
+            refused = refused.followed_by(causes.QUOTA_RESERVED)
         refused = self._confined(entry.gang, refused)
-        if self.config.mode != "quick":
-            return replace(refused, gang=entry.gang.name)
-        details = [refused.detail]
-        if (own := self.reservations.of(Purpose.STARVING).get(entry.gang.name)) and own.nodes:
-            details.append(f"kept for it as they get free: {own.node_names}")
-        return replace(refused, gang=entry.gang.name, detail=", ".join(filter(None, details)))
+        own = self.reservations.of(Purpose.STARVING).get(entry.gang.name) if self.config.mode == "quick" else None
+        return replace(refused.followed_by(own.cause) if own and own.nodes else refused, gang=entry.gang.name)
 
     def _confined(self, gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
         """Return a refusal that does not speak of the whole fleet where only the gang's assigned places were tried."""
@@ -833,11 +828,11 @@ def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
 
 def _behind_quota(gang: gangs.Gang, reserved: Reservation) -> reasons.Rejection:
     """Return the refusal of a gang that has to leave quota to another one."""
-    detail = f"behind gang {reserved.owner.name}, for which the quota of tenant {reserved.owner.tenant} is kept"
-    return reasons.Rejection(gang.name, reasons.Reason.QUEUED, detail=detail)
+    cause = Cause.of("BehindQuota", gang=reserved.owner.name, tenant=reserved.owner.tenant)
+    return reasons.Rejection(gang.name, reasons.Reason.QUEUED, causes=(cause,))
 
 
 def _behind(entry: queues.Waiting, head: queues.Waiting | None) -> reasons.Rejection:
     """Return the refusal of a gang that waits for its turn."""
-    detail = "" if head is None or head is entry else f"behind gang {head.gang.name}"
-    return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, detail=detail)
+    behind = () if head is None or head is entry else (Cause.of("Behind", gang=head.gang.name),)
+    return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, causes=behind)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from scheduler.gang import queue_config
 from scheduler.model import devices, gangs, reasons, requests
+from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement.feasibility import refusals
 
@@ -146,26 +147,20 @@ class Ledger:
         missing = least - most if permanent else self._excess(quota, used + need, need)
         if not permanent:  # within its nominal quota a tenant starts whatever the others hold
             missing = min(missing, used + need - quota.nominal * WHOLE)
-        why = f" for its minimum of {reasons.counted(gang.minimum, 'pod')}" if had is None and least < whole else ""
-        uses, more = f"uses {used / WHOLE:g} of {quota.nominal}+{quota.borrow} GPUs", f"{need / WHOLE:g} more{why}"
-        if self._pool() < used + need <= ceiling:
-            own = reasons.counted(self._pool() // WHOLE, "nominal GPU")
-            detail = f"{uses} and asks for {more}; tenants lend only their own, and all of them together have {own}"
-        else:
-            detail = (
-                f"{uses} and asks for {more}{'' if used + need > ceiling else '; other tenants leave too little idle'}"
-            )
-        return _rejection(gang, missing, permanent, detail)
+        minimum = gang.minimum if had is None and least < whole else 0
+        causes = [
+            Cause.of("QuotaUsed", used=used, nominal=quota.nominal, borrow=quota.borrow, need=need, minimum=minimum)
+        ]
+        if used + need <= ceiling:
+            exceeds = self._pool() < used + need
+            causes.append(Cause.of("NothingToBorrow", gpus=self._pool() // WHOLE) if exceeds else Cause("LendersBusy"))
+        return _rejection(gang, missing, permanent, *causes)
 
     def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
         """Return the refusal of a guaranteed gang that would have to borrow."""
         nominal, held = self._quota(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.beyond_guarantee(gang, need)
-        detail = (
-            f"non-preemptible gangs of KAI and Koordinator borrow nothing; they use {held / WHOLE:g} "
-            f"of the tenant's own {reasons.counted(nominal, 'GPU')}, and this one asks for {need / WHOLE:g} more"
-        )
-        return _rejection(gang, missing, permanent, detail)
+        return _rejection(gang, missing, permanent, Cause.of("Guaranteed", used=held, nominal=nominal, need=need))
 
     def _more(self, gang: gangs.Gang, had: gangs.Gang | None) -> int:
         """Return the GPU milli that a gang needs to start, or beyond what it has already."""
@@ -242,7 +237,7 @@ class Ledger:
         return borrowers
 
 
-def _rejection(gang: gangs.Gang, missing_milli: int, permanent: bool, detail: str) -> reasons.Rejection:
+def _rejection(gang: gangs.Gang, missing_milli: int, permanent: bool, *causes: Cause) -> reasons.Rejection:
     """Return a refusal by the quota, with what is missing in whole GPUs."""
     return reasons.Rejection(
         gang.name,
@@ -251,5 +246,5 @@ def _rejection(gang: gangs.Gang, missing_milli: int, permanent: bool, detail: st
         missing=-(-missing_milli // WHOLE),
         resource="GPUs",
         permanent=permanent,
-        detail=detail,
+        causes=causes,
     )

@@ -18,11 +18,9 @@ from scheduler.gang import backfill, better_placements, capacity_search, effects
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.model import gangs, reasons
+from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
-
-ENDING = "pods that are being deleted still hold enough for it"
 
 
 @dataclass(slots=True, eq=False)
@@ -251,7 +249,7 @@ class Service:
         if better is None:
             return None
         self.search_again_at = min(self.search_again_at, better.until)
-        return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, detail=better.in_words())
+        return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(better.cause,))
 
     def _candidate(
         self, entry: queues.Waiting, known: dict[tuple[int, int], backfill.Candidate]
@@ -300,7 +298,7 @@ class Service:
         fleet = state.snapshot.topology
         if plan is not None and state.tainted_nodes():  # a tainted GPU fails when its gang moves away
             free = state.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
-            taken = [grant for each in (plan, *plan.moves) for grant in each.placement.grants]
+            taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
             plan = plan if capacity_search.is_free(free, taken) else None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
             entry.search_after = now + capacity_search.SEARCH_REST_S
@@ -318,10 +316,8 @@ class Service:
 def with_ending_pods(
     state: machine_state.MachineState, entry: queues.Waiting, refusal: reasons.Rejection
 ) -> reasons.Rejection:
-    """Return a refusal with `ENDING` if its gang starts soon."""
-    if not starts_soon(state, entry):
-        return refusal
-    return replace(refusal, detail="; ".join(filter(None, (refusal.detail, ENDING))))
+    """Return a refusal with `causes.PODS_TERMINATING` if its gang starts soon."""
+    return refusal.followed_by(causes.PODS_TERMINATING) if starts_soon(state, entry) else refusal
 
 
 def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:

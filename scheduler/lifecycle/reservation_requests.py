@@ -5,14 +5,15 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import mirror
-from scheduler.gang import events, replacements, serving
+from scheduler.gang import events, replacements
 from scheduler.gang.constraints import growing_gangs
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import gang_updates, patience, tracked_gangs
 from scheduler.lifecycle.phases import queued_groups
 from scheduler.lifecycle.phases.operators import unannotated_pods
 from scheduler.lifecycle.views import recreated_gangs
-from scheduler.messages import gang_messages, reservation_answer, true_reasons
-from scheduler.model import gangs, names, reasons
+from scheduler.messages import gang_messages, refusal_messages, reservation_answer
+from scheduler.model import causes, gangs, names, reasons
 from scheduler.objects import kueue, pods
 from scheduler.placement import placements
 from scheduler.placement.packing import assigned_domains
@@ -149,14 +150,14 @@ class ReservationRequests:
         if not isinstance(answer, reservation_answer.Wait) or answer.soon:
             return answer
         offer = self._rooms.offer(self.core.machine, gang.key, now)
-        refusal = true_reasons.why(self.core.machine, gang.key) if offer is not None else None
+        refusal = diagnoses.why(self.core.machine, gang.key) if offer is not None else None
         if offer is None or refusal is None:
             return answer
         beside = self.core.beside(gang, refusal)
         gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
         self.core.executor.say_offered(gang, refusal, offer, beside, quiet=self._offered.get(gang.reserver) == gist)
         self._offered[gang.reserver] = gist
-        return replace(answer, message=f"{gang_messages.refusal_text(refusal)}; {gang_messages.offered(offer)}{beside}")
+        return replace(answer, message=f"{refusal_messages.text(refusal)}; {gang_messages.offered(offer)}{beside}")
 
     def _forget_ended(self) -> None:
         """Delete the records that say why Workloads wait which do not any more: their owners may stay for long."""
@@ -259,16 +260,16 @@ class ReservationRequests:
             self.core.executor.say_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver
-                self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth))
+                self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth, soon=refusal.ends_soon))
                 return
         self._end_growth(gang.key)
         gang.reserved_by(reserver)
-        refusal = true_reasons.why(self.core.machine, gang.key)
+        refusal = diagnoses.why(self.core.machine, gang.key)
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
-            text = gang_messages.refusal_text(refusal) + self.core.beside(gang, refusal)
-            self.core.answers[gang.key] = reservation_answer.Wait(text)
+            text = refusal_messages.text(refusal) + self.core.beside(gang, refusal)
+            self.core.answers[gang.key] = reservation_answer.Wait(text, soon=refusal.ends_soon)
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             prebuilt = self._prebuilt(workload, reserver)
@@ -335,7 +336,7 @@ class ReservationRequests:
         if not isinstance(answer, reasons.Rejection):
             return None
         if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():
-            return replace(answer, detail="; ".join(filter(None, (answer.detail, serving.ENDING))))
+            return answer.followed_by(causes.PODS_TERMINATING)
         return answer
 
     def _withdraw(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:

@@ -131,7 +131,7 @@ def unused_claims(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield the gangs that hold GPUs for pods which do not exist, those first that give them back first."""
     machine, until = wait.machine, wait.reserved_until
-    if wait.soon:
+    if wait.refusal.ends_soon:
         return
     for_kueue = {key: machine.held[key].placement.grants for _, key in sorted((at, key) for key, at in until.items())}
     yield from itertools.islice(_holding(machine, gang, for_kueue, until), FEW)

@@ -11,9 +11,9 @@ from scheduler.cluster import world
 from scheduler.gang import decision_machine
 from scheduler.gang.constraints import domain_counts
 from scheduler.messages import waits, wording
-from scheduler.model import gangs, levels, node_admission, reasons, topology_spread
+from scheduler.model import gangs, levels, node_admission, reasons, requests, topology_spread
 from scheduler.model.causes import Cause, Source
-from scheduler.placement.feasibility import node_capacity, short_resources
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import admissions
 
 NAMED = 3
@@ -123,7 +123,9 @@ def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.
 
 def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
     """Return the values without capacity, where a gang is refused for its spread over a label that is no level."""
-    for rule in (rule for rule in gang.label_rules if rule.kind == "even" and str(rule) in refusal.detail):
+    for rule in (
+        rule for rule in gang.label_rules if rule.kind == "even" and rule.label == refusal.fact("LabelRule", "label")
+    ):
         column = admissions.compared(machine.snapshot.topology, rule.label)
         roomy = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
         if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in roomy]:
@@ -182,7 +184,7 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
         pod = machine.scoring.demand(request)
         if not rules and room.up[row] and pod.eligible[row]:
             lacking = (limit.unit for limit in node_capacity.limits(room, pod) if not limit.pods[row])
-            yield from (f"for lack of {short_resources.called(unit)}" for unit in lacking)
+            yield from (f"for lack of {reasons.called(requests.canonical(unit))}" for unit in lacking)
 
 
 def _barriers(

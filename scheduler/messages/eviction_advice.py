@@ -5,9 +5,8 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import decision_machine, holdings, run_times
-from scheduler.lifecycle import preemptible_gangs
-from scheduler.messages import true_reasons, waits, wording
+from scheduler.gang import decision_machine, holdings, preemptible_gangs, run_times
+from scheduler.messages import waits, wording
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import engine
@@ -21,7 +20,7 @@ Reason = reasons.Reason
 NAMED = 3
 """Gangs that are named."""
 
-LACKS_ROOM = true_reasons.SHORTAGES | {Reason.DOMAIN}
+LACKS_ROOM = reasons.SHORTAGES | {Reason.DOMAIN}
 
 
 def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | None, partly: bool) -> str:
@@ -82,7 +81,7 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine, refusal = wait.machine, wait.refusal
     if refusal.reason not in (Reason.CPU, Reason.MEMORY) or not gang.preempts or refusal.permanent:
         return
-    if gang.priority <= max(gang.in_pods, machine.foreign.least) or wait.soon or gang.name in machine.held:
+    if gang.priority <= max(gang.in_pods, machine.foreign.least) or wait.refusal.ends_soon or gang.name in machine.held:
         return
     nodes = (node.name for node in machine.scoring.topology.nodes)
     free = machine.foreign.without(machine.snapshot, machine.foreign.preemptible(nodes, gang.priority))

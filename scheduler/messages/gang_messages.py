@@ -7,6 +7,7 @@ from collections.abc import Container, Mapping, Sequence
 from scheduler.cluster import fleet
 from scheduler.gang import capacity_search, effects
 from scheduler.lifecycle import tracked_gangs
+from scheduler.messages import refusal_messages
 from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
@@ -66,9 +67,6 @@ OFFERED = "it would start in"
 WORK = (("hour", 3600), ("minute", 60), ("second", 1))
 """Units of lost work; a larger one is used from two on."""
 
-WHOLE_FLEET = "cluster"
-"""The name of the domain that has all nodes."""
-
 NAMED = 6
 """Gangs that a sentence names."""
 
@@ -80,25 +78,6 @@ def no_nodes(why: str, alone: bool = False) -> str:
     """Say in the condition PodScheduled of a gated pod that it waits for nodes; `alone` if it is all of its gang."""
     waits = NO_NODE if alone else NO_NODES
     return f"{waits}. {why}" if why else waits
-
-
-def refusal_text(rejection: reasons.Rejection) -> str:
-    """Say a refusal. The engine counts the devices of other drivers as if each node had as many as the richest."""
-    text = _on_open_nodes(rejection).replace(requests.ALIKE, ", of which a node has at most ")
-    if not rejection.resource.startswith(requests.OWN_NODE):
-        return text
-    nodes = reasons.counted(rejection.missing, "node")
-    return text.replace(reasons.amount(rejection.missing, rejection.resource), f"{nodes} without another pod of it")
-
-
-def _on_open_nodes(rejection: reasons.Rejection) -> str:
-    """Say a refusal. What the engine calls the cluster is only those nodes that are open to the gang."""
-    if rejection.nearest != WHOLE_FLEET or rejection.reason is reasons.Reason.QUOTA:
-        return str(rejection)
-    room = "room for " if rejection.resource == "pods" else ""
-    lacks = f"gang {rejection.gang} lacks {room}{reasons.amount(rejection.missing, rejection.resource)}"
-    where = f"{'among' if rejection.resource.startswith(requests.ONE_PER_NODE) else 'on'} the nodes that it may use"
-    return rejection.around(f"{lacks} {where}{', even when empty' * rejection.permanent}")
 
 
 def older_pods(gang: tracked_gangs.TrackedGang) -> str:
@@ -155,7 +134,7 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
     if refusal is None:
         return f"{runs}, and {more} more may come"
     lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "room"
-    return f"{runs}, and there is no {lacking} for {more} more: {refusal_text(refusal)}"
+    return f"{runs}, and there is no {lacking} for {more} more: {refusal_messages.text(refusal)}"
 
 
 def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:

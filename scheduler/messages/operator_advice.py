@@ -31,7 +31,7 @@ def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
     """Return what is wrong with the domains that Kueue or a leader has chosen for a gang."""
     workload, refusal, compiled = wait.workload, wait.refusal, wait.compiled
     unusable = assigned_domains.advice(workload, compiled.topology, compiled.spellings)
-    if unusable or wait.soon:  # Kueue may have evicted the terminating pods for this gang
+    if unusable or wait.refusal.ends_soon:  # Kueue may have evicted the terminating pods for this gang
         return wording.note(unusable)
     uncounted, roles = kueue_domains.advice(workload, refusal), workload.gang.roles if workload.gang else ()
     # The devices of an unschedulable node may well be free: advice on how Kueue counts them would mislead.
@@ -47,7 +47,7 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     """
     known, refusal, fleet = wait.known, wait.refusal, wait.compiled.topology
     of_gpus = refusal.reason in device_holders.LACKING
-    if refusal.permanent or wait.soon or not (of_gpus or refusal.reason in device_holders.CPU_OR_MEMORY):
+    if refusal.permanent or wait.refusal.ends_soon or not (of_gpus or refusal.reason in device_holders.CPU_OR_MEMORY):
         return
     members = (each.pod for each in wait.workload.members)
     executor = next((pod for pod in members if pod.labels.get(well_known.SPARK_ROLE) == "executor"), None)
@@ -67,7 +67,7 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
 def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     """Yield that older replicas of a LeaderWorkerSet have GPUs while an updated one waits; the last are updated first."""
     own = next((member.pod for member in wait.workload.members), None)
-    if own is None or wait.workload.identity.kind != well_known.LWS or wait.soon:
+    if own is None or wait.workload.identity.kind != well_known.LWS or wait.refusal.ends_soon:
         return
 
     def is_older(pod: pods.Pod) -> bool:

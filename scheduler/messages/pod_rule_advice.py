@@ -5,11 +5,10 @@ from dataclasses import replace
 
 from scheduler.cluster import world
 from scheduler.messages import waits, wording
-from scheduler.model import levels, names, node_admission, reasons
+from scheduler.model import causes, levels, names, node_admission, reasons
 from scheduler.model.causes import Cause, Source
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
-from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions, topologies
 from scheduler.workloads import outlines
 
@@ -33,12 +32,12 @@ def rules(wait: waits.Wait) -> Iterator[Cause]:
     runs, ruled = any(pod.node for pod in members), (pod for pod in members if pod.nodes.selector or pod.caps)
     own = {cause for pod in ruled for cause in _of_pod(fleet, pod, refusal, runs)}
     yield from sorted(own, key=lambda cause: (cause.source, cause.facts))
-    if workload.identity.kind == "Pod" and "its podAffinity" in refusal.detail:
+    if workload.identity.kind == "Pod" and refusal.comes_from(Source.POD_AFFINITY):
         yield from _of_self_affinity(members, wait.known)
-    if "its podAntiAffinity" in refusal.detail or any(cause.source is Source.POD_ANTI_AFFINITY for cause in own):
+    if refusal.comes_from(Source.POD_ANTI_AFFINITY) or any(cause.source is Source.POD_ANTI_AFFINITY for cause in own):
         yield from _of_rollout(members, wait.known)
     level = workload.gang.constraint.required if workload.gang and runs and not refusal.permanent else ""
-    if level and not refusal.level and refusal.reason in refusals.SCARCE and fleet.tree.level_index(level):
+    if level and not refusal.level and refusal.reason in reasons.SCARCE and fleet.tree.level_index(level):
         yield Cause.of("TiedToDomain", level=level)
 
 
@@ -68,13 +67,21 @@ def _of_pod(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejectio
     kinds = (Source.TOPOLOGY_SPREAD, "topology spread", spreads), (Source.POD_AFFINITY, "podAffinity", beside)
     for source, rule, terms in kinds:
         for label in (term.topology for term in terms if term.topology != levels.HOSTNAME):
-            if label in refusal.detail and _is_missing(fleet, pod, label):
+            if _is_about(refusal, label) and _is_missing(fleet, pod, label):
                 yield Cause.of("TopologyKeyMissing", source, rule=rule, label=label)
     if refusal.reason is reasons.Reason.SPREAD or (refusal.reason is reasons.Reason.CLOSED and runs):
         apart = {term.topology for term in pod.affinity if term.apart}
         for label, most in pod.caps:
             if label in apart and most == 1:
                 yield Cause.of("OnePodPerDomain", Source.POD_ANTI_AFFINITY, label=label)
+
+
+def _is_about(refusal: reasons.Rejection, label: str) -> bool:
+    """Return whether a cause of a refusal is a rule over a label, or a selector that reads it."""
+    about = ((cause.fact("label"), cause.fact("nodes")) for cause in causes.walk(refusal.causes))
+    return any(
+        label == own or (isinstance(nodes, node_admission.Admission) and label in nodes.keys) for own, nodes in about
+    )
 
 
 def _is_missing(fleet: topologies.Topology, pod: pods.Pod, label: str) -> bool:

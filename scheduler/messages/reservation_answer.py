@@ -5,7 +5,6 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.common.apiserver import timestamps
-from scheduler.messages import true_reasons
 from scheduler.model import names
 from scheduler.objects import kueue
 from scheduler.workloads import identities
@@ -73,15 +72,13 @@ class Wait:
 
     When there will be room is not known: the run times of gangs are seldom declared, and others may come first. So the
     delay is one length for all, short beside a job, and long enough that a queue of hundreds asks a few times a second.
+
+    `soon` says that terminating pods leave enough capacity: Kueue may have evicted them for this Workload.
     """
 
     message: str
     retry_s: float = 30.0
-
-    @property
-    def soon(self) -> bool:
-        """Return whether pods that end now leave enough room: Kueue may have evicted them for this Workload."""
-        return true_reasons.says_soon(self.message)
+    soon: bool = False
 
     @property
     def delay_s(self) -> int:

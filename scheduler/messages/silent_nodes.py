@@ -54,7 +54,7 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.of("DevicePluginNodes", resource=min(plugged.values()), nodes=tuple(plugged))
     if wait.refusal.reason is reasons.Reason.NO_SUCH_NODE:
         yield from () if plugged else itertools.islice(_selected_in_vain(live, topology, gang), 1)
-    elif "no such devices" not in wait.refusal.detail:  # else the refusal names them
+    elif not wait.refusal.fact("SelectedWithoutDevices", "names"):  # else the refusal names them
         nodes = (live.node(topology.nodes[row].name) for row in _rows(live, topology) if selected[row])
         if silent := tuple(node.name for node in nodes if node and not node.away):
             yield Cause.of("InstanceTypeWithGPUs", nodes=silent)

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from scheduler.cluster import fleet, world
 from scheduler.gang import decision_machine
-from scheduler.messages import true_reasons
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects import pods
@@ -51,11 +50,6 @@ class Wait:
     idle: Mapping[str, Sequence[snapshots.Grant]]
     cooldown_end: Callable[[str], float]
     overdue: Callable[[gangs.Gang | None], str]
-
-    @property
-    def soon(self) -> bool:
-        """Return whether enough is about to be free."""
-        return true_reasons.says_soon(self.refusal.detail)
 
 
 Finder = Callable[[Wait], Iterable[Cause]]

@@ -62,3 +62,18 @@ def walk(causes: Iterable[Cause]) -> Iterator[Cause]:
     for cause in causes:
         yield cause
         yield from walk(cause.fact("causes", ()))
+
+
+UNPROVEN = Cause("Unproven")
+"""The search was given up; no count shows that the gang can't fit."""
+
+TOO_FEW_NODES = Cause("TooFewNodes")
+"""The nodes that the gang may use could not hold it even when idle."""
+
+QUOTA_RESERVED = Cause("QuotaReserved")
+
+PODS_TERMINATING = Cause("PodsTerminating")
+DAEMONS_EXPECTED = Cause("DaemonsExpected")
+VOLUMES_DETACHING = Cause("VolumesDetaching")
+SOON = (PODS_TERMINATING, DAEMONS_EXPECTED, VOLUMES_DETACHING)
+"""Causes which say that enough is about to be free."""

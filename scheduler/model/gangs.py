@@ -160,21 +160,6 @@ class LabelRule:
     there: tuple[tuple[str, int], ...] = ()
     wanted: int = 0
 
-    def __str__(self) -> str:
-        if self.kind == "even":
-            few = (
-                f", and minDomains {self.wanted} where nodes have {len(self.there)}"
-                if len(self.there) < self.wanted
-                else ""
-            )
-            return f"its pods have to be even over {self.label}, with those that run: maxSkew {self.skew}{few}"
-        if self.kind == "together":
-            return (
-                f"its pods need room on nodes with one value of {self.label}, for their podAffinity or what they share"
-            )
-        who = f"roles {' and '.join(self.roles)}" if len(self.roles) > 1 else "pods"
-        return f"the podAntiAffinity of its {who} needs room on nodes with more values of {self.label}"
-
 
 @dataclass(frozen=True, slots=True, order=True)
 class Replica:

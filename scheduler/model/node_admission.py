@@ -215,8 +215,16 @@ class Admission:
     @property
     def lasting(self) -> "Admission":
         """Return it without what comes and goes: taints, closed domains and other pods."""
-        kept = tuple(requirement for requirement in self.selector if not requirement.passing)
-        return Admission(kept, self.terms, ANYTHING)
+        return Admission(self.written.selector, self.terms, ANYTHING)
+
+    @property
+    def written(self) -> "Admission":
+        """Return the selector and the required affinity as the pod's author wrote them, with its volumes' nodes."""
+        return Admission(tuple(each for each in self.selector if not each.passing), self.terms)
+
+    def without_source(self, source: causes.Source) -> "Admission":
+        """Return it without the requirements of its selector that come from a source."""
+        return replace(self, selector=tuple(each for each in self.selector if each.source is not source))
 
     def tolerates(self, taints: Iterable[Taint]) -> bool:
         """Return whether all of some taints are tolerated."""

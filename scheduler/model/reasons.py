@@ -1,13 +1,24 @@
-"""Why a gang was refused: the words that Events, metrics and HTTP answers share."""
+"""Why a gang was refused: the reasons that Events, metrics and HTTP answers share, and how amounts are written."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
+from typing import Any
 
-from scheduler.model import devices, requests
+from scheduler.model import devices, gangs, requests
+from scheduler.model.causes import SOON, Cause, Source, walk
+from scheduler.model.requests import ResourceKind
 
 PARTITION_SETS = " partition sets"
 """Ends the `Rejection.resource` of several partitions that have to be on one GPU."""
+
+CALLED = {
+    ResourceKind.ADDRESSES: "a free ",
+    ResourceKind.DISK_USES: "the use of disk ",
+    ResourceKind.CAPACITY: "the ",
+    ResourceKind.PARTS: "",
+}
+"""What `called` puts before the subject of a resource."""
 
 
 class Reason(Enum):
@@ -38,12 +49,21 @@ class Reason(Enum):
     SLOW = "WaitsForBetterPlace"
 
 
+SCARCE = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.PODS, Reason.RESOURCE})
+"""What a fleet that is too small has too little of."""
+
+SHORTAGES = SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
+"""Reasons which say that the fleet has too little free."""
+
+
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """A refusal as a value: what blocked, where it came nearest, what is missing.
+    """A refusal as a value: what blocked, where it came nearest, what is missing. `refusal_messages` words it.
 
     Attributes
     ----------
+    gang : str
+        Its name; "" until `of` gives a finding about some pods to their gang.
     level : str
         Level at which a domain had to be found, "" for the whole fleet.
     nearest : str
@@ -54,6 +74,8 @@ class Rejection:
         What is missing: ``"pods"``, ``"GPUs"``, ``"milli-CPU"``, ...
     permanent : bool
         True when the empty fleet could not hold the gang either: waiting does not help.
+    causes : tuple of Cause
+        What else is known, in the order in which users read it.
     confined : bool
         True when only places count that were chosen for the gang beforehand: the fleet may have room elsewhere.
     """
@@ -65,43 +87,47 @@ class Rejection:
     missing: int = 0
     resource: str = "pods"
     permanent: bool = False
-    detail: str = ""
+    causes: tuple[Cause, ...] = ()
     confined: bool = False
 
-    def __str__(self) -> str:
-        return self.around(self._words())
+    def of(self, gang: gangs.Gang, permanent: bool = False) -> "Rejection":
+        """Return it as the refusal of a gang."""
+        return Rejection(
+            gang.name, self.reason, self.level, self.nearest, self.missing, self.resource, permanent, self.causes
+        )
 
-    def around(self, words: str) -> str:
-        """Return words between the reason and the details."""
-        return f"{self.reason.value}: {words}" + (f" ({self.detail})" if self.detail else "")
+    def lacking_as(self, other: "Rejection") -> "Rejection":
+        """Return it with the nearest domain of another one, and what is missing there."""
+        return replace(self, nearest=other.nearest, missing=other.missing, resource=other.resource)
 
-    def _words(self) -> str:
-        """Say that room lacks only where that is known: a gang may wait beside free devices."""
-        match self.reason:
-            case Reason.QUOTA:
-                return self._of_quota()
-            case Reason.QUEUED:
-                return f"gang {self.gang} waits for its turn"
-            case Reason.SLOW:
-                return f"gang {self.gang} could start now, but on slow links"
-            case Reason.SEARCH_LIMIT:
-                return f"no place was found for gang {self.gang}, though there may be one"
-        return self._of_room()
+    def preceded_by(self, *causes: Cause) -> "Rejection":
+        """Return it with more causes before its own."""
+        return replace(self, causes=causes + self.causes) if causes else self
 
-    def _of_quota(self) -> str:
-        lacks = f"lacks {amount(self.missing, self.resource)}" if self.missing else "is too small"
-        when = "even when unused" if self.permanent else "now"
-        return f"the quota of {self.nearest or 'its tenant'} {lacks} for gang {self.gang} {when}"
+    def followed_by(self, *causes: Cause) -> "Rejection":
+        """Return it with more causes after its own."""
+        return replace(self, causes=self.causes + causes) if causes else self
 
-    def _of_room(self) -> str:
-        place = f"no {self.level} can" if self.level else "the fleet cannot"
-        if self.confined:
-            place = "the assigned places cannot"
-        words = f"{place} hold gang {self.gang} {'even when empty' if self.permanent else 'now'}"
-        if self.nearest:
-            room = "room for " if self.resource == "pods" else ""
-            words += f"; nearest is {self.nearest}, which lacks {room}{amount(self.missing, self.resource)}"
-        return words
+    def replacing(self, old: Cause, *new: Cause) -> "Rejection":
+        """Return it with other causes in the place of one, if it has that."""
+        return replace(self, causes=tuple(each for own in self.causes for each in (new if own == old else (own,))))
+
+    def without(self, *causes: Cause) -> "Rejection":
+        """Return it without some causes."""
+        return replace(self, causes=tuple(own for own in self.causes if own not in causes))
+
+    def fact(self, reason: str, name: str) -> Any:
+        """Return a fact of its first cause with a reason; None without such a cause."""
+        return next((cause.fact(name) for cause in self.causes if cause.reason == reason), None)
+
+    def comes_from(self, source: Source) -> bool:
+        """Return whether one of its causes is a constraint from a source."""
+        return any(cause.source is source for cause in walk(self.causes))
+
+    @property
+    def ends_soon(self) -> bool:
+        """Return whether enough is about to be free."""
+        return any(cause in SOON for cause in self.causes)
 
 
 def amount(number: int, resource: str) -> str:
@@ -116,24 +142,30 @@ def amount(number: int, resource: str) -> str:
     """
     if resource == "milli-CPU" and not number % 1000:
         return counted(number // 1000, "CPU")
-    if resource == "ephemeral-storage" or resource.startswith("hugepages-"):
-        return f"{number} MiB of {resource}"
-    if resource.startswith(f"{requests.ONE_PER_NODE}port "):
-        return f"{resource.removeprefix(requests.ONE_PER_NODE)} on {counted(number, 'node')}"
-    if resource.startswith((requests.ADDRESSES, requests.DISK_USES)):
-        return called(resource)  # their numbers only serve to say who may share, and count nothing that users know
-    if resource.startswith(requests.PARTS):
-        percent = f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of "
-        return percent + called(resource) if called(resource).startswith("the ") else f"a share of {called(resource)}"
     if resource.endswith(PARTITION_SETS):
         return f"room for {counted(number, 'set')} of {_partitions(resource)} on one GPU"
-    if resource.startswith(("sets of ", "devices of class ")):
-        things, _, rest = resource.partition(" ")
-        return f"{counted(number, things.removesuffix('s'))} {rest}"
-    if resource.startswith(requests.VOLUMES):
-        return counted(number, f"volume of {resource.removeprefix(requests.VOLUMES)}", resource)
+    what = requests.decoded(resource)
+    match what.kind:
+        case ResourceKind.HUGE_PAGES | ResourceKind.STORAGE:
+            return f"{number} MiB of {resource}"
+        case ResourceKind.HOST_PORT:
+            return f"port {what.subject} on {counted(number, 'node')}"
+        case ResourceKind.OWN_NODE:
+            return f"{counted(number, 'node')} without another pod of it"
+        case ResourceKind.ADDRESSES | ResourceKind.DISK_USES:
+            return called(resource)  # their numbers only serve to say who may share, and count nothing that users know
+        case ResourceKind.CAPACITY:
+            return f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of {called(resource)}"
+        case ResourceKind.PARTS:
+            return f"a share of {called(resource)}"
+        case ResourceKind.SETS:
+            return f"{counted(number, 'set')} of {what.subject}"
+        case ResourceKind.DEVICES:
+            return f"{counted(number, 'device')} of class {what.subject}{what.limit}"
+        case ResourceKind.VOLUMES:
+            return f"{counted(number, 'volume')} of {what.subject}"
     own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions")
-    return counted(number, resource.removesuffix("s") if own else resource, resource)
+    return counted(number, resource.removesuffix("s") if own else str(what), str(what))
 
 
 def called(resource: str) -> str:
@@ -144,13 +176,10 @@ def called(resource: str) -> str:
     """
     if resource == "milli-CPU":
         return "CPU"
-    if resource.startswith(requests.ADDRESSES):
-        return f"a free {resource.removeprefix(requests.ADDRESSES)}"
-    if resource.startswith(requests.DISK_USES):
-        return f"the use of disk {resource.removeprefix(requests.DISK_USES).rpartition(requests.ALIKE)[0]}"
-    if resource.startswith(requests.PARTS):
-        return resource.removeprefix(requests.PARTS).rpartition(requests.ALIKE)[0]
-    return f"GPUs with room for {_partitions(resource)}" if resource.endswith(PARTITION_SETS) else resource
+    what = requests.decoded(resource)
+    if what.kind in CALLED:
+        return CALLED[what.kind] + what.subject
+    return f"GPUs with room for {_partitions(resource)}" if resource.endswith(PARTITION_SETS) else str(what)
 
 
 def _partitions(resource: str) -> str:

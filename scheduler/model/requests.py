@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum
+from functools import lru_cache
 
 from scheduler.model import devices, node_admission
 
@@ -127,13 +128,69 @@ def disk_use(disk: str, shared: bool) -> tuple[str, int]:
     return f"{DISK_USES}{disk}{ALIKE}{READERS}", 1 if shared else READERS
 
 
+class ResourceKind(Enum):
+    """What a resource counts, with the prefix of its name; the longer of two prefixes comes first."""
+
+    HOST_PORT = f"{ONE_PER_NODE}port "
+    OWN_NODE = OWN_NODE
+    ONE_PER_NODE = ONE_PER_NODE
+    ADDRESSES = ADDRESSES
+    VOLUMES = VOLUMES
+    DISK_USES = DISK_USES
+    CAPACITY = f"{PARTS}the "
+    PARTS = PARTS
+    DEVICES = "devices of class "
+    SETS = "sets of "
+    HUGE_PAGES = "hugepages-"
+    STORAGE = "ephemeral-storage"
+    OTHER = ""
+
+
+SINGLE = frozenset({ResourceKind.HOST_PORT, ResourceKind.OWN_NODE, ResourceKind.ONE_PER_NODE})
+"""Kinds of which every node has one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """What the name of a resource stands for; `per_node` is what every node has, where the name says so."""
+
+    kind: ResourceKind
+    subject: str
+    per_node: int | None = None
+
+    @property
+    def limit(self) -> str:
+        """Return `per_node` in words: the engine counts as if each node had as many as the richest."""
+        return "" if self.per_node is None else f", of which a node has at most {self.per_node}"
+
+    def __str__(self) -> str:
+        return f"{self.kind.value}{self.subject}{self.limit}"
+
+
+@lru_cache(maxsize=1024)
+def decoded(name: str) -> Resource:
+    """Decode the name of a resource. Names are keys in snapshots and in stored decision logs, so their form is fixed.
+
+    >>> what = decoded(devices_of_class("nic", 2))
+    >>> what.kind.name, what.subject, what.per_node
+    ('DEVICES', 'nic', 2)
+    """
+    base, _, each = name.partition(ALIKE)
+    kind = next(kind for kind in ResourceKind if base.startswith(kind.value))
+    return Resource(kind, base.removeprefix(kind.value), int(each) if each else None)
+
+
+def canonical(name: str) -> str:
+    """Return the same name for the two resources that count one host port."""
+    what = decoded(name)
+    return f"{ADDRESSES}port {what.subject}" if what.kind is ResourceKind.HOST_PORT else name
+
+
 def unstated(resource: str) -> int:
     """Return how much of a resource a node has that says nothing of it."""
-    if ALIKE in resource:
-        return int(resource.rpartition(ALIKE)[2])
-    if resource.startswith(ADDRESSES):
-        return MOST_ADDRESSES
-    return UNBOUNDED if resource.startswith(VOLUMES) else int(resource.startswith(ONE_PER_NODE))
+    what = decoded(resource)
+    by_kind = {ResourceKind.ADDRESSES: MOST_ADDRESSES, ResourceKind.VOLUMES: UNBOUNDED}
+    return by_kind.get(what.kind, int(what.kind in SINGLE)) if what.per_node is None else what.per_node
 
 
 def host_port(port: int, protocol: str = "TCP") -> str:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from scheduler.model import devices, gangs, node_admission, nodes, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
@@ -92,9 +93,8 @@ def best(
     if placed:
         return replace(max(placed, key=lambda answer: answer.bandwidth_mb_s), gang=gang)
     refused = [(words, answer) for words, answer in tried if isinstance(answer, reasons.Rejection)]
-    asked = " and ".join(gang.alike)
     if not refused:
-        detail = f"its devices have to agree on {asked}, which no device here has"
-        return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_DEVICE, permanent=True, detail=detail)
+        cause = Cause.of("NoCommonAttribute", names=gang.alike)
+        return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_DEVICE, permanent=True, causes=(cause,))
     words, nearest = min(refused, key=lambda entry: (entry[1].permanent, not entry[1].nearest, entry[1].missing))
-    return replace(nearest, detail=f"its devices have to agree on {asked}; {words} comes nearest")
+    return replace(nearest, causes=(Cause.of("CommonAttribute", names=gang.alike, nearest=words),))

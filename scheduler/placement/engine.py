@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from scheduler.model import gangs, reasons, requests
+from scheduler.model import causes, gangs, reasons, requests
 from scheduler.placement import alike_devices, alternatives, bandwidths, device_choice, placements, scorings, searches
 from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
 from scheduler.placement.packing import assigned_domains, bound_gangs, gang_prices, mixed_requests, role_choice
@@ -170,7 +170,7 @@ def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placem
             refused = answer
     assert refused is not None
     if refused.permanent and _mixes_when_empty(gang, search.score):
-        return reasons.Rejection(gang.name, reasons.Reason.SEARCH_LIMIT, refused.level, detail=refusals.UNPROVEN)
+        return reasons.Rejection(gang.name, reasons.Reason.SEARCH_LIMIT, refused.level, causes=(causes.UNPROVEN,))
     return refused
 
 

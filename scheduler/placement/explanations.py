@@ -42,9 +42,6 @@ class Explanation:
     compared: tuple[placements.Candidate, ...]
     passed_over: tuple[placements.Candidate, ...]
 
-    def __str__(self) -> str:
-        return "\n".join(_lines(self))
-
 
 def explain(
     snapshot: snapshots.Snapshot,
@@ -145,29 +142,10 @@ def _allowances(
         pods = int(limit.pods[part].sum(dtype=np.int64))
         if limit.reason is not reasons.Reason.PODS or not words:
             resource = (
-                reasons.called(limit.unit).removeprefix("milli-").removeprefix("MiB of ")
-            )  # pods are counted, not units
+                "memory" if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)
+            )  # without a unit
             words.append(f"{pods} by {resource}" if words else f"room for {pods} by {resource}")
     together = int(node_capacity.pods_that_fit(snapshot, pod, part.start, part.stop).sum())
     if int(capacity.whole[vertex]) < together:
         words.append(f"segments, spread or a missing level leave {int(capacity.whole[vertex])} of {together}")
     return ", ".join(words)
-
-
-def _lines(story: Explanation) -> Iterator[str]:
-    """Yield the text of an explanation."""
-    yield f"gang {story.gang} under policy {story.policy}"
-    if isinstance(story.decision, placements.Placement):
-        answer = story.decision
-        pods = f"{len(answer.grants)} of {reasons.counted(answer.gang.size, 'pod')}"
-        yield f"placed: {pods} on {reasons.counted(len(answer.nodes), 'node')} of {answer.where}"
-        if answer.bandwidth_mb_s:
-            yield f"predicted bandwidth: {answer.bandwidth_mb_s} MB/s"
-    else:
-        yield f"refused: {story.decision}"
-    for turn, candidate in enumerate(story.compared):
-        terms = ", ".join(f"{name} {value}" for name, value in candidate.terms)
-        terms = terms or f"{'next' if turn else 'first'} in the order of the rule"
-        yield f"{'chosen' if not turn else f'runner-up {turn}'}: {placements.called(candidate.level, candidate.domain)}: {terms}"
-    for candidate in story.passed_over:
-        yield f"passed over: {placements.called(candidate.level, candidate.domain)}: {candidate.refusal}"

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.gang import effects, events
 from scheduler.lifecycle import observers, timelines
-from scheduler.messages import gang_messages
+from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import reasons
 from scheduler.placement import placements
 from scheduler.workloads import observed_gangs
@@ -118,7 +118,7 @@ def text(effect: effects.Effect) -> str:
         case effects.Refill(_, placement, ranks):
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {gang_messages.placed(placement)}"
         case effects.Wait(_, rejection) | effects.Reject(_, rejection):
-            return gang_messages.refusal_text(rejection)
+            return refusal_messages.text(rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
             return f"{_with_detail(why, effect.detail)}; it held {_held(placement)}"

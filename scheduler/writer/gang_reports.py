@@ -17,7 +17,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import tracked_gangs
-from scheduler.messages import annotation_advice, gang_messages, inference_pools, level_advice
+from scheduler.messages import annotation_advice, gang_messages, inference_pools, level_advice, refusal_messages
 from scheduler.model import names, reasons
 from scheduler.writer import (
     event_recorder,
@@ -208,7 +208,7 @@ class GangReports:
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
         """There never will be room for the gang, unless nodes come back that are left out now."""
         remedy = gang_messages.remedy(rejection, gang)
-        text = f"{gang_messages.refusal_text(rejection)}{remedy}{left_out}{gang_messages.older_pods(gang)}"
+        text = f"{refusal_messages.text(rejection)}{remedy}{left_out}{gang_messages.older_pods(gang)}"
         self._say_news(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
@@ -500,7 +500,7 @@ def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
 
 
 def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> str:
-    why = gang_messages.refusal_text(rejection)
+    why = refusal_messages.text(rejection)
     return f"{gang_messages.running(gang)}{why}{gang.avoided}{closed}{gang_messages.older_pods(gang)}"
 
 

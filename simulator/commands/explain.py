@@ -7,6 +7,7 @@ import click
 import numpy as np
 
 from scheduler.gang import effects
+from scheduler.messages import refusal_messages
 from scheduler.placement import explanations, placements
 from scheduler.snapshot import snapshots
 from simulator import replay
@@ -113,7 +114,7 @@ def sheets(story: explanations.Explanation, driven: replay.Replay) -> list[sheet
         note = f"The first 16 of {len(where)} ranks." if len(where) > 16 else ""
         devices = sheet.sheet("Devices", "rank|<role|<node|<GPUs in rank order", where[:16], note)
     else:
-        facts = [("refused", str(made))]
+        facts = [("refused", refusal_messages.summary(made))]
         devices = sheet.sheet("Devices", "<", [])
     return [
         sheet.sheet(f"Decision on {story.gang}, policy {story.policy}", "<figure|<value", facts),
@@ -143,7 +144,11 @@ def _candidates(title: str, candidates: tuple[placements.Candidate, ...], note: 
 def as_dict(story: explanations.Explanation, decisions: list[dict[str, Any]], submitted: float) -> dict[str, Any]:
     """Return the decision for programs."""
     made = story.decision
-    refused = None if isinstance(made, placements.Placement) else {"reason": made.reason.value, "says": str(made)}
+    refused = (
+        None
+        if isinstance(made, placements.Placement)
+        else {"reason": made.reason.value, "says": refusal_messages.summary(made)}
+    )
     return {
         "gang": story.gang,
         "policy": story.policy,

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from scheduler.messages import refusal_messages
 from simulator import scenario
 from simulator.commands import console
 from simulator.fleet import fleets
@@ -151,5 +152,5 @@ def _as_json(made: timelines.Timeline) -> dict[str, Any]:
             for each in made.happenings
         ],
         "without_quota": made.waiting(),
-        "without_devices": {name: str(why) for name, why in made.without_devices.items()},
+        "without_devices": {name: refusal_messages.summary(why) for name, why in made.without_devices.items()},
     }

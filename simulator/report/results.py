@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common import bad_input
+from scheduler.messages import refusal_messages
 from simulator import compare, scenario, whole_files
 from simulator.report import figures, page, plots, provenance, series
 
@@ -85,7 +86,10 @@ def of_run(run: scenario.Run, record: provenance.Provenance) -> dict[str, Any]:
         "gangs": {name: getattr(made, name) for name in made.__slots__},
         "waited_for": outcome.waited_for,
         "evictions": outcome.evictions,
-        "blocked": {str(outcome.trace.names[row]): str(why) for row, why in sorted(outcome.refusals.items())},
+        "blocked": {
+            str(outcome.trace.names[row]): refusal_messages.summary(why)
+            for row, why in sorted(outcome.refusals.items())
+        },
         "provenance": record.as_json(),
     }
 

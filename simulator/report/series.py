@@ -5,6 +5,7 @@ from pathlib import Path
 import numpy as np
 import polars as pl
 
+from scheduler.messages import refusal_messages
 from simulator import outcomes, scenario, whole_files
 
 STATES = {state.value: state.name.lower() for state in outcomes.State}
@@ -41,7 +42,9 @@ def jobs(run: scenario.Run) -> pl.DataFrame:
             "waited_for": pl.Series([w.reason if w else None for w in waited], dtype=pl.String),
             "waited_for_words": pl.Series([w.says if w else None for w in waited], dtype=pl.String),
             "blocked_by": pl.Series([r.reason.value if r else None for r in refusals], dtype=pl.String),
-            "blocked_by_words": pl.Series([str(r) if r else None for r in refusals], dtype=pl.String),
+            "blocked_by_words": pl.Series(
+                [refusal_messages.summary(r) if r else None for r in refusals], dtype=pl.String
+            ),
         }
     )
     return frame.with_columns(pl.col("start_s", "end_s").fill_nan(None))

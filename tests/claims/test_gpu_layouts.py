@@ -12,6 +12,7 @@ from hypothesis import given, settings, strategies
 
 from scheduler.claims import constraints, device_assignment, pod_requests
 from scheduler.cluster import fleet
+from scheduler.messages import refusal_messages
 from scheduler.model import claims, gangs, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.objects.claims import Spec
@@ -80,7 +81,7 @@ def test_two_shares_take_two_gpus_where_none_has_room_for_both() -> None:
     assert gpus(two, [0, 300, 0, 500, 0, 0, 0, 0]) == [1, 3]
     refusal = allocated(spec(share("a", 300, 2)), [0, 0, 0, 1000, 0, 0, 0, 0])
     assert isinstance(refusal, reasons.Rejection) and not refusal.permanent
-    assert "300 GPU milli of each of 2 GPUs" in refusal.detail
+    assert "300 GPU milli of each of 2 GPUs" in refusal_messages.detail(refusal)
 
 
 def test_shares_that_fill_a_gpu_get_none_that_can_not_be_divided() -> None:

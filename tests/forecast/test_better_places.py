@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from scheduler.gang import deadlines, decision_machine, effects, events, queue_config, run_times
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import bandwidths, scorings
 from tests.placement import fleets
@@ -39,7 +40,7 @@ def test_it_waits_for_a_better_place_and_says_so(mode: str) -> None:
     machine = scattered(mode=mode)
     [wait] = machine.handle(events.GangSubmitted(PAIR), 1)
     assert isinstance(wait, effects.Wait) and wait.rejection.reason is reasons.Reason.SLOW
-    assert "waits up to 79 min for 12 GB/s; 1 GB/s is free now" in wait.rejection.detail
+    assert "waits up to 79 min for 12 GB/s; 1 GB/s is free now" in refusal_messages.detail(wait.rejection)
     [start] = machine.handle(events.GangFinished(neighbour(machine)), 2)
     assert isinstance(start, effects.Start) and start.placement.level == "rack"
 

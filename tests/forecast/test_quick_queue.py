@@ -8,6 +8,7 @@ from hypothesis import example, given, settings, strategies
 
 from scheduler.forecast import futures
 from scheduler.gang import deadlines, decision_machine, effects, events, queue_config
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from tests.support.small_core import NAMES, core, gang, nodes_of
 
@@ -119,8 +120,8 @@ def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
     before = machine.why("waits")
     machine.handle(events.GangCancelled("due"), HOUR + 2)
     after = machine.why("waits")
-    assert before is not None and "closed to it" in before.detail
-    assert after is not None and "closed to it" not in after.detail
+    assert before is not None and "closed to it" in refusal_messages.detail(before)
+    assert after is not None and "closed to it" not in refusal_messages.detail(after)
 
 
 def test_a_waiting_gang_says_what_is_kept_for_it():
@@ -129,8 +130,10 @@ def test_a_waiting_gang_says_what_is_kept_for_it():
     submit(machine, 6 * HOUR, gang("next", 1))
     large, late = machine.why("large"), machine.why("next")
     kept = "kept for it as they get free: r0n0, r0n1, r0n2, r1n0 and 2 more"
-    assert large is not None and large.detail.endswith(kept)
-    assert late is not None and "run" not in late.detail + large.detail, "run times are guesses, and no reason to wait"
+    assert large is not None and refusal_messages.detail(large).endswith(kept)
+    assert late is not None and "run" not in refusal_messages.detail(late) + refusal_messages.detail(large), (
+        "run times are guesses, and no reason to wait"
+    )
 
 
 def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():
@@ -282,9 +285,11 @@ def test_other_tenants_use_what_is_kept_and_all_are_told_why_they_wait():
     late = gang("late", 1, tenant="ml", expected_s=20 * HOUR)
     assert submit(machine, 20, late, gang("web", 5, tenant="web", expected_s=20 * HOUR)) == ["web"]
     big, behind = machine.why("big"), machine.why("late")
-    assert big is not None and "asks for 8 more; what gets free of it is kept for this gang" in big.detail
+    assert big is not None and "asks for 8 more; what gets free of it is kept for this gang" in refusal_messages.detail(
+        big
+    )
     assert behind is not None and behind.reason is reasons.Reason.QUEUED
-    assert behind.detail.startswith("behind gang big, for which the quota of tenant ml is kept")
+    assert refusal_messages.detail(behind).startswith("behind gang big, for which the quota of tenant ml is kept")
     machine.handle(events.GangFinished("web"), 30)
     assert submit(machine, 40, gang("soon", 1, tenant="ml", expected_s=2 * HOUR)) == ["soon"], "it ends in time"
     assert starts(machine.handle(events.GangCancelled("big"), 50)) == []

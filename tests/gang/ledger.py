@@ -256,10 +256,8 @@ class Ledger:
             return True
         gpus, _ = self.free()
         gang = self.known[refused.gang]
-        named = [
-            role for role in gang.roles if len(gang.roles) == 1 or f"role {role.name}" == refused.detail.split(",")[0]
-        ]
-        asked = named or (gang.roles if refused.detail.startswith("all roles together") else ())
+        named = [role for role in gang.roles if len(gang.roles) == 1 or role.name == refused.fact("Role", "role")]
+        asked = named or (gang.roles if refused.fact("Roles", "roles") == () else ())
         able = {name for name, node in self.nodes.items() if not named or takes(node, named[0].request)}
         whole = sum(left == 1000 and not self.down[node] for (node, _), left in gpus.items() if node in able)
         if gang.minimum < gang.size or any(role.request.kind is not requests.RequestKind.WHOLE for role in asked):

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, nodes, requests
 from scheduler.placement import placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots, topologies
@@ -128,9 +129,9 @@ def _effect(fleet: topologies.Topology, effect: effects.Effect) -> str:
         case effects.Start(gang, found, decision, because):
             return f"start {gang.name} #{decision} on {_devices(fleet, found)} in {found.domain} ({because})"
         case effects.Wait(gang, refused, because):
-            return f"wait {gang.name}: {refused} ({because})"
+            return f"wait {gang.name}: {refusal_messages.summary(refused)} ({because})"
         case effects.Reject(gang, refused, because):
-            return f"reject {gang.name}: {refused} ({because})"
+            return f"reject {gang.name}: {refusal_messages.summary(refused)} ({because})"
         case effects.Evict(gang, _, reason, because):
             return f"evict {gang.name}: {reason.value} ({because})"
         case effects.Refill(gang, found, _, decision, because):
@@ -159,7 +160,11 @@ def _state(core: decision_machine.Machine) -> list[str]:
         f"{holder.gang.name}{'' if holder.expires == float('inf') else f'(until {holder.expires:g})'}"
         for holder in core.held
     ]
-    waiting = [f"  {entry.gang.name} waits: {core.why(entry.gang.name)}" for entry in core.queue.in_order()]
+    waiting = [
+        f"  {entry.gang.name} waits: {refusal_messages.summary(why)}"
+        for entry in core.queue.in_order()
+        if (why := core.why(entry.gang.name))
+    ]
     due = core.next_tick()
     lines = ["  " + " ".join(nodes), f"  holds: {' '.join(held) or '-'}", *waiting]
     return [*lines, f"  tick due at {due:g}"] if due < float("inf") else lines

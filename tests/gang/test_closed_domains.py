@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import decision_machine, effects, events
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission, reasons, requests
 from tests.placement import fleets
 from tests.support.small_core import NAMES, core, gang
@@ -146,7 +147,7 @@ def test_the_emptiest_domain_counts_as_empty_while_there_are_too_few(wanted: int
         machine.handle(events.GangSubmitted(gang(f"serve-{number}", 1, 1, balances=rule)), 1)
     assert sorted(domains_of(machine, "rack").values()) == counts
     refusal = machine.why("serve-3")
-    assert "it has to be spread over rack" in refusal.detail if refusal else wanted == 2
+    assert "it has to be spread over rack" in refusal_messages.detail(refusal) if refusal else wanted == 2
 
 
 @settings(max_examples=40, deadline=None)

@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events, queue_config, serving
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.messages import true_reasons
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission
 from scheduler.record import lines
 from tests.gang.spread_checks import where
@@ -49,7 +50,7 @@ def test_a_leader_goes_where_its_followers_fit() -> None:
     machine.handle(events.GangSubmitted(led("first", 1)), 1)
     assert where(machine, "first", "rack") == {"r1": 1}
     machine.handle(events.GangSubmitted(led("second", 1)), 2)
-    assert "second" not in machine.held and "lacks" in str(machine.why("second"))
+    assert "second" not in machine.held and "lacks" in refusal_messages.summary(machine.why("second"))
     machine.handle(events.GangFinished("other"), 3)
     assert where(machine, "second", "rack") == {"r0": 1}
     machine.check_invariants()
@@ -194,7 +195,9 @@ def test_pods_that_end_are_enough_for_a_leader_only_with_room_for_its_followers(
     for number in range(ending):
         machine.handle(events.Ending(f"claim/r0n{number}"), 1)
     machine.handle(events.GangSubmitted(led("first", 1)), 2)
-    assert (serving.ENDING in str(machine.why("first"))) is (ending == 2)
+    assert (
+        "pods that are being deleted still hold enough for it" in refusal_messages.summary(machine.why("first"))
+    ) is (ending == 2)
 
 
 def test_pods_that_end_are_still_enough_when_other_room_is_taken() -> None:
@@ -205,8 +208,10 @@ def test_pods_that_end_are_still_enough_when_other_room_is_taken() -> None:
         machine.handle(events.Ending(f"claim/{node}"), 1)
     machine.handle(events.GangSubmitted(led("first", 1)), 2)
     machine.handle(events.Occupied("claim/r1n1", "r1n1", gpus(0b1, pods=0)), 3)
-    assert serving.ENDING not in str(machine.why("first"))
-    assert serving.ENDING in str(true_reasons.why(machine, "first"))
+    assert "pods that are being deleted still hold enough for it" not in refusal_messages.summary(machine.why("first"))
+    assert "pods that are being deleted still hold enough for it" in refusal_messages.summary(
+        diagnoses.why(machine, "first")
+    )
 
 
 def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
@@ -218,7 +223,10 @@ def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
     machine.handle(
         events.GangSubmitted(replace(asked, roles=roles, roles_apart=(gangs.RolesApart("rack", ("a", "b")),))), 2
     )
-    assert "g" in machine.queue.waiting and serving.ENDING not in str(machine.why("g"))
+    assert (
+        "g" in machine.queue.waiting
+        and "pods that are being deleted still hold enough for it" not in refusal_messages.summary(machine.why("g"))
+    )
 
 
 def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_the_followers() -> None:
@@ -227,4 +235,6 @@ def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_th
     request = replace(asked.roles[0].request, nodes=node_admission.Admission((near,)))
     roles = tuple(replace(asked.roles[0], name=name, request=request) for name in "ab")
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=roles)), 0)
-    assert isinstance(effect, effects.Reject) and "with the pods that follow its leaders" in str(effect.rejection)
+    assert isinstance(effect, effects.Reject) and "with the pods that follow its leaders" in refusal_messages.summary(
+        effect.rejection
+    )

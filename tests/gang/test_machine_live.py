@@ -8,6 +8,7 @@ from hypothesis import HealthCheck, settings, strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission, nodes, reasons, requests
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
@@ -382,7 +383,7 @@ def test_a_gang_that_runs_grows_only_within_the_quota_of_its_tenant() -> None:
     larger = events.GangChanged(gang("g", 3, tenant="ml"), (0, -1, -1))
     refused = only(machine.handle(larger, 1), effects.Wait).rejection
     assert (refused.reason, refused.missing) == (reasons.Reason.QUOTA, 4)
-    assert refused.detail == "uses 4 of 8+0 GPUs and asks for 8 more"
+    assert refusal_messages.detail(refused) == "uses 4 of 8+0 GPUs and asks for 8 more"
     only(machine.handle(events.GangChanged(gang("g", 2, tenant="ml"), (0, -1)), 2), effects.Refill)
     machine.handle(events.QuotasChanged((replace(quota, nominal=4),)), 3)
     again = events.GangChanged(gang("g", 2, tenant="ml"), (0, -1))
@@ -400,11 +401,14 @@ def test_an_elastic_gang_starts_with_as_many_pods_as_its_quota_allows_and_counts
     assert started.gang.size == started.placement.gang.size == 5
     waits = only(machine.handle(events.GangSubmitted(elastic("next", 5)), 1), effects.Wait)
     assert (waits.rejection.reason, waits.rejection.missing) == (reasons.Reason.QUOTA, 4)
-    assert waits.rejection.detail == "uses 8 of 8+0 GPUs and asks for 4 more for its minimum of 1 pod"
+    assert refusal_messages.detail(waits.rejection) == "uses 8 of 8+0 GPUs and asks for 4 more for its minimum of 1 pod"
     never = only(machine.handle(events.GangSubmitted(elastic("large", 5, 3)), 1), effects.Reject)
     assert (never.rejection.reason, never.rejection.missing) == (reasons.Reason.QUOTA, 4)
     larger = only(machine.handle(events.GangChanged(elastic("g", 5), (0, 1, -1, -1, -1)), 2), effects.Wait)
-    assert larger.rejection.detail == "uses 8 of 8+0 GPUs and asks for 12 more" and not larger.rejection.permanent
+    assert (
+        refusal_messages.detail(larger.rejection) == "uses 8 of 8+0 GPUs and asks for 12 more"
+        and not larger.rejection.permanent
+    )
     grown = machine.handle(events.QuotasChanged((replace(quota, nominal=16),)), 3)
     assert len(only(grown, effects.Start).placement.grants) == 2
     machine.handle(events.GangFinished("next"), 4)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from scheduler.gang import queue_config, quotas
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons, requests
 
 ML, WEB = queue_config.Quota("ml", 4, 2), queue_config.Quota("web", 4)
@@ -59,10 +60,10 @@ def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_says_whose_it_is() -> 
     assert refused is not None
     assert (refused.reason, refused.nearest, refused.missing) == (reasons.Reason.QUOTA, "tenant ml", 2)
     assert not refused.permanent
-    assert refused.detail == "uses 5 of 4+2 GPUs and asks for 3 more"
+    assert refusal_messages.detail(refused) == "uses 5 of 4+2 GPUs and asks for 3 more"
     shared = ledger(ml=4, web=3).refusal(gang("a", "ml", gpus=2))
     assert shared is not None
-    assert (shared.missing, shared.detail) == (
+    assert (shared.missing, refusal_messages.detail(shared)) == (
         1,
         "uses 4 of 4+2 GPUs and asks for 2 more; other tenants leave too little idle",
     )
@@ -133,5 +134,5 @@ def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
 def test_a_tenant_that_only_borrows_is_told_that_nobody_has_anything_to_lend() -> None:
     burst = queue_config.Quota("burst", 0, 1000)
     refused = quotas.Ledger({"burst": burst}, {}).refusal(gang("a", "burst"))
-    assert refused is not None and refused.detail.endswith("all of them together have 0 nominal GPUs")
+    assert refused is not None and refusal_messages.detail(refused).endswith("all of them together have 0 nominal GPUs")
     assert quotas.Ledger({"burst": burst, "web": WEB}, {}).allows(gang("a", "burst"))

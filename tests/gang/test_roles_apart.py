@@ -11,6 +11,7 @@ from hypothesis import given, settings, strategies
 
 from scheduler.gang import effects, events
 from scheduler.gang.constraints import separate_roles
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, searches
 from scheduler.snapshot import snapshots
@@ -123,7 +124,7 @@ def exclusive_beside_others(leaders: int, rest: int = 1) -> gangs.Gang:
 def test_roles_that_the_empty_fleet_cannot_keep_apart_are_rejected(asked: gangs.Gang) -> None:
     refusal = only(core().handle(events.GangSubmitted(asked), 0), effects.Reject).rejection
     words = "the fleet cannot hold gang mixed even when empty (its roles jobs and rest may not share one rack)"
-    assert str(refusal) == f"SpreadLimit: {words}"
+    assert refusal_messages.summary(refusal) == f"SpreadLimit: {words}"
 
 
 def test_roles_wait_that_only_closed_domains_keep_from_being_apart() -> None:

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.cluster import foreign_usage
-from scheduler.gang import decision_machine, effects, events, queue_config, serving
-from scheduler.messages import reservation_answer, true_reasons
-from scheduler.model import gangs, node_admission, requests
+from scheduler.gang import decision_machine, effects, events, foreign_pods, queue_config
+from scheduler.gang.diagnosis import diagnoses
+from scheduler.messages import refusal_messages
+from scheduler.model import causes, gangs, node_admission, requests
 from scheduler.snapshot import snapshots
 from tests.support import small_core
 from tests.support.small_core import NAMES, core, gang, nodes_of, only
@@ -94,11 +94,11 @@ def test_a_gang_leaves_for_none_that_is_less_important_than_one_of_its_pods() ->
 @pytest.mark.parametrize(
     ("kinds", "pods", "named"),
     [
-        ((foreign_usage.COMING,), 1, foreign_usage.COMING),
-        ((foreign_usage.DETACHING,), 1, foreign_usage.DETACHING),
-        ((foreign_usage.COMING, "pod"), 1, "pod"),
-        ((foreign_usage.COMING, "pod"), 2, foreign_usage.COMING),
-        ((foreign_usage.COMING, foreign_usage.DETACHING), 1, foreign_usage.DETACHING),
+        ((foreign_pods.COMING,), 1, foreign_pods.COMING),
+        ((foreign_pods.DETACHING,), 1, foreign_pods.DETACHING),
+        ((foreign_pods.COMING, "pod"), 1, "pod"),
+        ((foreign_pods.COMING, "pod"), 2, foreign_pods.COMING),
+        ((foreign_pods.COMING, foreign_pods.DETACHING), 1, foreign_pods.DETACHING),
     ],
 )
 def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
@@ -110,12 +110,12 @@ def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
         if kind:
             machine.handle(events.Ending(f"{kind}/{node}"), 0)
     [waits] = machine.handle(events.GangSubmitted(gang("late", pods)), 1)
-    report = true_reasons.of_effect(machine, waits)
+    report = diagnoses.of_effect(machine, waits)
     assert isinstance(report, effects.Wait)
-    for text in map(str, (report.rejection, true_reasons.why(machine, "late"))):
-        assert true_reasons.WITHOUT_PODS.get(named, serving.ENDING) in text
-        assert (serving.ENDING in text) is (named == "pod")
-        assert reservation_answer.Wait(text).soon
+    for refusal in (report.rejection, diagnoses.why(machine, "late")):
+        assert diagnoses.NO_PODS.get(named, causes.PODS_TERMINATING) in refusal.causes
+        assert (causes.PODS_TERMINATING in refusal.causes) is (named == "pod")
+        assert refusal.ends_soon
 
 
 def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_now() -> None:
@@ -127,7 +127,9 @@ def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_no
             machine.handle(events.GangSubmitted(gang(f"b{number}", 1)), 0)
     machine.handle(events.Ending("claim/r0n0"), 1)
     [waits] = machine.handle(events.GangSubmitted(gang("high", 1, priority=5)), 1)
-    assert isinstance(waits, effects.Wait) and "pods that are being deleted still hold enough" in str(waits.rejection)
+    assert isinstance(
+        waits, effects.Wait
+    ) and "pods that are being deleted still hold enough" in refusal_messages.summary(waits.rejection)
     [started] = machine.handle(events.Vacated("claim/r0n0"), 2)
     assert isinstance(started, effects.Start)
     assert len(evicted(machine.handle(events.GangSubmitted(gang("next", 1, priority=5)), 3))) == 1

@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.gang import serving
 from scheduler.lifecycle import patience
 from scheduler.model import names
 from scheduler.objects import kueue
@@ -101,7 +100,12 @@ async def test_each_rank_has_to_be_on_its_newly_assigned_host(home: live.Cluster
         await fake_kueue.state(home, "ring", "Ready")
         assert fake_kueue.placed(home, "ring") == hosts[:2]
     else:
-        assert hosts[0] in (await home.until(status(home, "job-ring", serving.ENDING)))["message"]
+        assert (
+            hosts[0]
+            in (await home.until(status(home, "job-ring", "pods that are being deleted still hold enough for it")))[
+                "message"
+            ]
+        )
 
 
 @pytest.mark.parametrize("spec", [{"unschedulable": True}, {"taints": [{"key": "repair", "effect": "NoSchedule"}]}])
@@ -312,7 +316,7 @@ async def test_the_check_waits_for_the_ending_pod_of_a_set_that_is_on_hold(home:
     await fake_kueue.job(home, "next", 1)
     await fake_kueue.admit(home, "next", 1, {host: 1})
     said = await home.until(status(home, "job-next", "lacks"))
-    assert serving.ENDING in said["message"]
+    assert "pods that are being deleted still hold enough for it" in said["message"]
 
 
 @pytest.mark.parametrize("failed", [False, True])
@@ -355,7 +359,7 @@ async def test_the_check_waits_for_the_ending_pod_of_a_group_whose_workload_is_d
     await fake_kueue.job(home, "next", 1)
     await fake_kueue.admit(home, "next", 1, {host: 1})
     said = await home.until(status(home, "job-next", "lacks"))
-    assert serving.ENDING in said["message"]
+    assert "pods that are being deleted still hold enough for it" in said["message"]
 
 
 async def test_a_retry_says_that_it_has_counted_the_gpus_of_a_pod_that_ends(home: live.Cluster) -> None:

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import effects, serving
+from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
-from scheduler.messages import gang_messages, reservation_answer
+from scheduler.messages import gang_messages, refusal_messages, reservation_answer
 from scheduler.model import reasons, requests
 from scheduler.objects import kueue, pods
 from scheduler.workloads import observed_gangs, plans
@@ -106,8 +106,8 @@ def test_only_pods_of_a_controller_are_said_to_be_made_anew() -> None:
     ],
 )
 def test_what_lacks_is_said_in_the_words_of_users(missing: int, resource: str, words: str) -> None:
-    refusal = reasons.Rejection("g", reasons.Reason.RESOURCE, "", gang_messages.WHOLE_FLEET, missing, resource)
-    assert f"gang g lacks {words} on the nodes" in gang_messages.refusal_text(refusal)
+    refusal = reasons.Rejection("g", reasons.Reason.RESOURCE, "", refusal_messages.WHOLE_FLEET, missing, resource)
+    assert f"gang g lacks {words} on the nodes" in refusal_messages.text(refusal)
 
 
 def test_a_pod_by_itself_is_evicted_as_one() -> None:
@@ -117,10 +117,10 @@ def test_a_pod_by_itself_is_evicted_as_one() -> None:
     assert text.startswith("the pod is deleted: ") and "pods" not in text and "them" not in text
 
 
-@pytest.mark.parametrize(("why", "advised"), [("no room", True), (serving.ENDING, False)])
-def test_nobody_is_to_deactivate_a_workload_that_is_about_to_start(why: str, advised: bool) -> None:
+@pytest.mark.parametrize(("soon", "advised"), [(False, True), (True, False)])
+def test_nobody_is_to_deactivate_a_workload_that_is_about_to_start(soon: bool, advised: bool) -> None:
     workload = kueue.read_workload(
         {"metadata": {"namespace": "ml", "name": "w", "uid": "u", "resourceVersion": "1"}, "spec": {"podSets": []}}
     )
-    said = reservation_answer.entry(reservation_answer.Wait(why), workload, 0.0, retried=True)
+    said = reservation_answer.entry(reservation_answer.Wait("no room", soon=soon), workload, 0.0, retried=True)
     assert ("deactivate" in said["message"]) is advised

@@ -2,6 +2,7 @@
 
 import pytest
 
+from scheduler.messages import refusal_messages, wording
 from scheduler.model import gangs, reasons, requests
 
 GPU = requests.PodRequest(gpus=1)
@@ -93,14 +94,20 @@ def test_kinds_of_requests(fields: dict[str, object], kind: str, milli: int) -> 
 
 def test_a_rejection_says_what_blocked_where_and_what_is_missing() -> None:
     refused = reasons.Rejection("g", reasons.Reason.GPUS, "rack", "block-0/rack-3", 4, "GPUs")
-    assert str(refused) == (
+    assert refusal_messages.summary(refused) == (
         "InsufficientGPUs: no rack can hold gang g now; nearest is block-0/rack-3, which lacks 4 GPUs"
     )
-    never = reasons.Rejection("g", reasons.Reason.TOO_LARGE, permanent=True, detail="9 pods of 8 GPUs")
-    assert str(never) == "GangLargerThanCluster: the fleet cannot hold gang g even when empty (9 pods of 8 GPUs)"
+    never = reasons.Rejection("g", reasons.Reason.TOO_LARGE, permanent=True, causes=wording.note("9 pods of 8 GPUs"))
+    assert (
+        refusal_messages.summary(never)
+        == "GangLargerThanCluster: the fleet cannot hold gang g even when empty (9 pods of 8 GPUs)"
+    )
 
 
 @pytest.mark.parametrize(("permanent", "when"), [(False, "now"), (True, "even when unused")])
 def test_a_rejection_for_a_quota_begins_with_the_quota(permanent: bool, when: str) -> None:
     refused = reasons.Rejection("g", reasons.Reason.QUOTA, "", "tenant ml", 4, "GPUs", permanent)
-    assert str(refused) == f"TenantQuotaExceeded: the quota of tenant ml lacks 4 GPUs for gang g {when}"
+    assert (
+        refusal_messages.summary(refused)
+        == f"TenantQuotaExceeded: the quota of tenant ml lacks 4 GPUs for gang g {when}"
+    )

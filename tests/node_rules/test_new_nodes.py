@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.messages import true_reasons
+from scheduler.gang.diagnosis import diagnoses
+from scheduler.messages import refusal_messages
 from scheduler.service.loop import control_loop
 from tests.node_rules import growth
 from tests.support import clocks, cluster_pods, live
@@ -81,7 +82,9 @@ async def test_room_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
         await asyncio.sleep(1)
         assert not await home.claims()
         assert home.scheduler and home.scheduler.loop
-        assert "DaemonSets may make" in str(true_reasons.why(home.scheduler.loop.machine, "default/pod-a"))
+        assert "DaemonSets may make" in refusal_messages.summary(
+            diagnoses.why(home.scheduler.loop.machine, "default/pod-a")
+        )
         if comes:
             running["metadata"]["name"], running["spec"]["nodeName"] = "next", new
             del running["spec"]["affinity"]

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import replacements
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import alike_devices, engine, placements
 from scheduler.snapshot import snapshots
@@ -37,13 +38,13 @@ def test_a_gang_keeps_to_one_version_of_the_driver(pods: int, fits: bool) -> Non
         assert len({fleet.nodes[grant.node].driver_version for grant in answer.grants}) == 1
     else:
         assert isinstance(answer, reasons.Rejection) and answer.missing == 4, "one pod's GPUs"
-        assert "agree on driverVersion; driverVersion 590.1.0 comes nearest" in str(answer)
+        assert "agree on driverVersion; driverVersion 590.1.0 comes nearest" in refusal_messages.summary(answer)
 
 
 def test_what_no_device_has_is_refused_for_good() -> None:
     fleet = mixed()
     answer = engine.never(alike(fleets.workers(1, gpus=1), "nvlinkDomain"), fleets.compiled(fleet))
-    assert answer is not None and answer.permanent and "which no device here has" in str(answer)
+    assert answer is not None and answer.permanent and "which no device here has" in refusal_messages.summary(answer)
 
 
 @settings(max_examples=60, deadline=None)

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, strategies
 
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import role_pools
@@ -121,4 +122,4 @@ def test_room_is_found_however_many_combinations_there_are(
 def test_more_pods_than_all_alternatives_hold_are_refused_for_good() -> None:
     gang = gangs.Gang("g", (either("w", 5, range(2), range(2, 4)),))
     assert engine.never(gang, fleets.compiled(MANY)) is not None
-    assert "lacks 4 GPUs" in str(role_pools.never(MANY, gang))
+    assert "lacks 4 GPUs" in refusal_messages.summary(role_pools.never(MANY, gang))

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import replacements
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.placement import bandwidths, engine, placements, scoring_policies
@@ -268,7 +269,7 @@ def test_a_pod_that_is_larger_than_any_node_is_refused_with_the_largest() -> Non
     answer = engine.place(snapshots.empty(fleet), fleets.workers(1, gpus=8), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection) and answer.permanent
     assert (answer.reason, answer.nearest, answer.missing) == (reasons.Reason.POD_TOO_LARGE, "z", 4)
-    assert answer.detail == "one pod asks for 8 GPUs, and the largest node has 4"
+    assert refusal_messages.detail(answer) == "one pod asks for 8 GPUs, and the largest node has 4"
 
 
 def test_single_nics_can_be_closed_to_a_pod() -> None:
@@ -291,7 +292,7 @@ def test_two_resources_that_block_together_are_both_named() -> None:
     answer = engine.place(snapshot, fleets.workers(4, gpus=1, cpu_milli=8_000), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.missing, answer.resource) == (reasons.Reason.GPUS, 4, "pods")
-    assert answer.detail == "enough GPUs in all, but not on nodes with enough milli-CPU"
+    assert refusal_messages.detail(answer) == "enough GPUs in all, but not on nodes with enough milli-CPU"
 
 
 def test_as_many_pods_as_fit_above_the_minimum() -> None:
@@ -372,7 +373,7 @@ def test_gangs_of_two_roles_are_placed_soundly_or_refused(
     elif answer.reason is not reasons.Reason.SEARCH_LIMIT:
         first = fleets.possible(snapshot, replace(gang, roles=gang.roles))
         second = fleets.possible(snapshot, replace(gang, roles=other.roles))
-        assert not (first and second) or answer.detail.startswith("all roles together")
+        assert not (first and second) or refusal_messages.detail(answer).startswith("all roles together")
 
 
 def in_group(*each: tuple[int, int], alone: tuple[int, int] = (1, 1), required: str = "rack") -> gangs.Gang:
@@ -427,7 +428,7 @@ def test_a_group_that_no_domain_holds_waits_only_where_it_has_to_share_one() -> 
     answer = engine.place(snapshots.empty(fleet), in_group((1, 4), (2, 4)), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection) and answer.permanent
     assert (answer.reason, answer.level, answer.missing) == (reasons.Reason.DOMAIN, "rack", 1)
-    assert "roles a and b together" in answer.detail
+    assert "roles a and b together" in refusal_messages.detail(answer)
 
 
 def test_equal_pods_of_two_roles_lack_nodes_together() -> None:
@@ -548,4 +549,4 @@ def test_a_share_that_fits_on_no_gpu_is_told_in_parts_of_one() -> None:
         snapshot.take(snapshots.Grant(row, int(fleet.all_gpus[row]), 900))
     answer = engine.place(snapshot, fleets.workers(1, gpus=1, gpu_milli=300), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection)
-    assert answer.detail == "a pod needs 300 GPU milli of one GPU, and no GPU has that much free"
+    assert refusal_messages.detail(answer) == "a pod needs 300 GPU milli of one GPU, and no GPU has that much free"

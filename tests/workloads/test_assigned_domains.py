@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from scheduler.gang import effects, events
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, levels, node_admission, reasons, requests
 from scheduler.node_rules import assigned_domains
 from scheduler.objects import pod_spreading, pods
@@ -55,7 +56,7 @@ def test_a_domain_that_is_not_there_is_named() -> None:
     )
     assert seen.gang
     waits = small_core.only(core.handle(events.GangSubmitted(seen.gang), 0), effects.Wait)
-    assert waits.rejection.reason is reasons.Reason.DOMAIN and "r9" in str(waits.rejection)
+    assert waits.rejection.reason is reasons.Reason.DOMAIN and "r9" in refusal_messages.summary(waits.rejection)
 
 
 def test_several_domains_bind_the_ranks_one_by_one() -> None:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.model import gangs, reasons, requests, topology_spread
+from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches
 from scheduler.snapshot import admissions, snapshots, topologies
 
@@ -52,8 +53,9 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
         and any(rule.kind == "even" and len(rule.roles) > 1 for rule in gang.label_rules)
     ):
         best = _search(search, replace(rules, by_role=True), ask, first, broken)
+    cause = Cause.of("LabelRule", label=broken.label, rule=broken)
     return best or reasons.Rejection(
-        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, detail=str(broken)
+        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, causes=(cause,)
     )
 
 

@@ -12,6 +12,7 @@ from scheduler.gang import holdings
 from scheduler.gang.constraints import label_values, spread_placement
 from scheduler.gang.reservations import followed_gangs
 from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, refusals
 from scheduler.snapshot import fleet_caches, topologies
@@ -70,25 +71,21 @@ def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None
     fleet = search.snapshot.topology
     whole = refusals.lasting(followed_gangs.beside_leaders(gang, fleet))
     anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
-    detail = _unkept_rules(fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers)
-    return (
-        reasons.Rejection(gang.name, reasons.Reason.SPREAD, missing=1, permanent=True, detail=detail)
-        if detail
-        else None
-    )
+    rules = _unkept_rules(fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers)
+    return _refusal(rules).of(gang, permanent=True) if rules else None
 
 
 @fleet_caches.per_fleet(1024)
 def _unkept_rules(
     fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
-) -> str:
-    """Name the rules of which each placement in the empty fleet breaks one; "" where that is not proven."""
+) -> tuple[gangs.RolesApart, ...]:
+    """Return the rules of which each placement in the empty fleet breaks one; none where that is not proven."""
     empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
     if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
-        return _words(counted[0])
+        return (counted[0],)
     # The proof would use all of its tries on a large fleet: the roles move on together from one domain to the next.
     if isinstance(_search(empty, gang, [], stays=True)[0], placements.Placement):
-        return ""
+        return ()
     ways = [gang]
     for _ in range(TRIES):
         way = ways.pop()
@@ -98,15 +95,15 @@ def _unkept_rules(
         if isinstance(answer, placements.Placement):
             shared = _shared(fleet, way, answer)
             if shared is None:
-                return ""
+                return ()
             rule, domain = shared
             broken.add(rule)
             ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
         elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
-            return ""
+            return ()
         if not ways:
-            return "; ".join(map(_words, sorted(broken)))
-    return ""
+            return tuple(sorted(broken))
+    return ()
 
 
 def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
@@ -141,8 +138,8 @@ def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answe
     return replace(placed[0], gang=gang, grants=tuple(grant for each in placed for grant in each.grants))
 
 
-def _words(rule: gangs.RolesApart) -> str:
-    return f"its roles {' and '.join(rule.roles)} may not share one {rule.level}"
+def _refusal(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Rejection:
+    return reasons.Rejection("", reasons.Reason.SPREAD, level, missing=1, causes=(Cause.of("RolesApart", rules=rules),))
 
 
 def _search(
@@ -164,8 +161,7 @@ def _search(
             ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
             if stays:
                 ways.append(_staying(search.snapshot.topology, way, answer, rule))
-            uneven = reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=1, detail=_words(rule))
-            refused = refused or uneven
+            refused = refused or _refusal((rule,), rule.level).of(gang)
         if not ways:
             break
     assert refused is not None

@@ -13,6 +13,7 @@ import numpy as np
 from scheduler.gang import holdings
 from scheduler.gang.constraints import domain_counts, spread_distribution
 from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause, Source
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.feasibility import domain_capacity, refusals
 from scheduler.placement.packing import exact_packs, role_choice
@@ -53,11 +54,10 @@ def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement |
 
 def refusal(gang: gangs.Gang, uneven: gangs.Balance, pods: int) -> reasons.Rejection:
     """Return the refusal of a gang that has room for so many pods only where they break a rule."""
-    limit = f"maxSkew {uneven.skew}" if uneven.skew else f"at most {uneven.most}"
-    detail = f"its pods have to be even over the domains, with those that run: {limit}"
-    if uneven.group.startswith(gangs.DISKS):
-        detail = f"the nodes that have room for its pods lack {uneven.group}"
-    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=pods, detail=detail)
+    cause = Cause.of("Skew", skew=uneven.skew, most=uneven.most)
+    if uneven.source is Source.LOCAL_DISKS:
+        cause = Cause.of("DisksElsewhere", uneven.source, disks=uneven.group)
+    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=pods, causes=(cause,))
 
 
 def violated(

@@ -9,8 +9,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, engine, placements, scorings
-from scheduler.placement.feasibility import blocks, domain_capacity, refusals, role_pools
+from scheduler.placement.feasibility import domain_capacity, refusals, role_pools
 from scheduler.placement.packing import role_choice
 from scheduler.snapshot import snapshots, topologies, trees
 
@@ -33,7 +34,7 @@ def never(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | N
     """Return the permanent refusal of leaders of several roles whose nodes are too few for them and their followers."""
     whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
     refused = None if whole is gang else role_pools.never(fleet, whole)
-    return refused and replace(refused, detail=blocks.join("with the pods that follow its leaders", refused.detail))
+    return refused and refused.preceded_by(Cause("Followers"))
 
 
 def bound(

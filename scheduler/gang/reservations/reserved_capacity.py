@@ -10,7 +10,8 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from scheduler.gang import queues, quotas
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs
+from scheduler.model.causes import Cause
 
 NAMED = 4
 """Nodes that a message names; the others are counted."""
@@ -78,9 +79,9 @@ class Reservation:
     pods: int = 0
 
     @property
-    def node_names(self) -> str:
-        """Return the nodes as a message lists them."""
-        return reasons.some(sorted(self.nodes), NAMED)
+    def cause(self) -> Cause:
+        """Return its nodes as part of its owner's refusal."""
+        return Cause.of("NodesReserved", nodes=tuple(sorted(self.nodes)))
 
     def is_for(self, gang: gangs.Gang) -> bool:
         """Return whether it is reserved for a gang."""

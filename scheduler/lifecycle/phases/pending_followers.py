@@ -52,5 +52,5 @@ def _leads(gang: tracked_gangs.TrackedGang) -> bool:
 
 def _kept(kept: reserved_capacity.Reservation, now: float) -> str:
     pods = reasons.counted(kept.pods, "more pod follows", "more pods follow")
-    nodes, until = kept.node_names, time.time() + kept.until - now
+    nodes, until = reasons.some(sorted(kept.nodes), reserved_capacity.NAMED), time.time() + kept.until - now
     return f"the gang runs, and {pods} it; room is kept on {nodes} until {timestamps.timestamp(until)}"

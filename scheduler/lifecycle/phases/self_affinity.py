@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import peer_volumes
-from scheduler.messages import true_reasons
 from scheduler.model import causes, gangs, names, node_admission, requests
 from scheduler.node_rules import assigned_domains, dynamic_resources, inter_pod_affinity
 from scheduler.objects import pods
@@ -57,7 +57,7 @@ def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float
     if not tying or (asked.anchored and gang in tying):
         return
     core.registry.look_at(gang, now + decisions.RENEW_S)  # room may appear elsewhere
-    refusal = true_reasons.why(machine, gang.key) if gang.key in machine.queue.waiting else None
+    refusal = diagnoses.why(machine, gang.key) if gang.key in machine.queue.waiting else None
     if refusal is not None and refusal.reason in decisions.NOT_FOR_ROOM:
         return
     stays = gang.stays(gang.uids)

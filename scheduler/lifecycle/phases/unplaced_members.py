@@ -10,7 +10,8 @@ import numpy as np
 
 from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
-from scheduler.lifecycle import patience, preemptible_gangs, tracked_gangs
+from scheduler.gang import preemptible_gangs
+from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.phases.operators import outranked_gangs
 from scheduler.model import gangs, names
 from scheduler.node_rules import inter_pod_affinity

@@ -4,9 +4,8 @@ import itertools
 import math
 from collections.abc import Iterator, Sequence
 
-from scheduler.gang import decision_machine, replacements
+from scheduler.gang import decision_machine, preemptible_gangs, replacements
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.messages import true_reasons
 from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
@@ -24,7 +23,7 @@ def is_any_selected(machine: decision_machine.Machine, holder: str, nodes: froze
     """Return the same of one of several nodes, in one pass over the gangs that wait."""
     least = machine.held[holder].gang.as_victim if holder in machine.held else math.inf
     rivals = (gang for gang, _ in _lacking(machine, holder) if gang.priority >= least)
-    return any(true_reasons.selects_any(machine, gang, nodes) for gang in rivals)
+    return any(preemptible_gangs.selects_any(machine, gang, nodes) for gang in rivals)
 
 
 def is_needed(
@@ -57,7 +56,7 @@ def needed_nodes(
     rivals = (
         (gang, kept)
         for gang, kept in sorted(_lacking(machine, holder.name), key=lambda each: each[0].gpus)
-        if _may_evict(gang, holder) and true_reasons.selects_any(machine, gang, names)
+        if _may_evict(gang, holder) and preemptible_gangs.selects_any(machine, gang, names)
     )
     for gang, kept in itertools.islice(rivals, TRIED):
         freed = [grant for other, grant in idle if _may_evict(gang, other)]

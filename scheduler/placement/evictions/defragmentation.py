@@ -1,10 +1,11 @@
 """Moves: whole gangs to put elsewhere so that a domain of the wanted size opens."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
 from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import bulk
@@ -59,7 +60,7 @@ def find_moves(
     Defragmentation
         A plan: nothing is moved, the snapshot is unchanged to the byte.
     Rejection
-        Why the gang does not fit; its detail says that no moves were found.
+        Why the gang does not fit; a cause says that no moves were found.
 
     Notes
     -----
@@ -89,8 +90,7 @@ def find_moves(
         if plan is not None:
             best = plan
             ceiling = sum(move.running.burden for move in plan.moves)
-    detail = f"{answer.detail}; " if answer.detail else ""
-    return best or replace(answer, detail=detail + "no moves of running gangs were found that would help")
+    return best or answer.followed_by(Cause("NoMoves"))
 
 
 def _resettle(

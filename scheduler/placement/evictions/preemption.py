@@ -1,10 +1,11 @@
 """Victims: the cheapest set of whole gangs to evict so that a gang of higher priority fits."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 
 from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
 from scheduler.placement import bandwidths, engine, placements, scorings, searches
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import snapshots
@@ -69,7 +70,7 @@ def preempt(
     weaker.sort(key=lambda victim: (victim.burden, victim.gang.priority, victim.gang.name))
     emptied = victim_search.without(snapshot, weaker)
     if not weaker or not engine.fits(emptied, gang, score, tiers):
-        return replace(answer, detail=_also(answer.detail, len(weaker)))
+        return answer.followed_by(_too_few(len(weaker), proven=True))
     movable = victim_search.pool(weaker)
     best: tuple[victim_search.Running, ...] | None = None
     ceiling = sum(victim.burden for victim in weaker) + 1
@@ -87,7 +88,7 @@ def preempt(
         victims = victim_search.prune(snapshot, victims, anywhere)
     except victim_search.SearchLimit:
         if best is None:
-            return replace(answer, detail=_also(answer.detail, len(weaker), "was not found to help in time"))
+            return answer.followed_by(_too_few(len(weaker), proven=False))
     return _placed(searches.Search(snapshot, score, tiers), gang, victims)
 
 
@@ -136,8 +137,5 @@ def _placed(search: searches.Search, gang: gangs.Gang, victims: Sequence[victim_
     return Preemption(tuple(victims), final, sum(victim.price for victim in victims))
 
 
-def _also(detail: str, count: int, word: str = "would not help") -> str:
-    """Say that eviction would not help either."""
-    victims = "the gang" if count == 1 else f"all {count} gangs"
-    words = f"evicting {victims} of lower priority {word}" if count else "no gang of lower priority"
-    return f"{detail}; {words}" if detail else words
+def _too_few(victims: int, proven: bool) -> Cause:
+    return Cause.of("TooFewVictims", count=victims, proven=proven) if victims else Cause("NoVictims")

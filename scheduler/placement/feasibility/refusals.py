@@ -6,22 +6,21 @@ from dataclasses import replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import gangs, node_admission, reasons, requests
+from scheduler.model import causes, gangs, node_admission, reasons, requests
+from scheduler.model.causes import Cause
 from scheduler.placement.feasibility import domain_capacity, node_capacity, short_resources, unsuited_nodes
-from scheduler.placement.feasibility.blocks import Block, join
 from scheduler.snapshot import admissions, demands, fleet_caches, snapshots, topologies
 
 Ints = NDArray[np.int64]
 Reason = reasons.Reason
 
-UNPROVEN = "every role fits by itself"
-"""The detail of `SEARCH_LIMIT`."""
+ALL_ROLES = Cause.of("Roles", roles=())
 
 
 def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]) -> reasons.Rejection:
     """Return the refusal of a gang that names a level, in some fields, which the fabric does not have."""
-    detail = f"{' and '.join(fields)}: write one of {', '.join(levels)}"
-    return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, detail=detail)
+    cause = Cause.of("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
+    return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
 
 
 def refuse(
@@ -56,7 +55,7 @@ def refuse(
         return impossible
     block = _block(snapshot, gang, wanted, within)
     if block is None:
-        block = Block(reasons.Reason.SEARCH_LIMIT, gang.constraint.required, detail=UNPROVEN)
+        block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(causes.UNPROVEN,))
     return block.of(gang)
 
 
@@ -117,23 +116,19 @@ def parts(gang: gangs.Gang) -> Iterator[list[int]]:
             yield list(counts)
 
 
-SCARCE = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.PODS, Reason.RESOURCE})
-"""What a fleet that is too small has too little of."""
-
-
 @fleet_caches.per_fleet(4096)
-def _never(fleet: topologies.Topology, gang: gangs.Gang) -> Block | None:
+def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return what keeps a gang out of the empty fleet, None when nothing provably does."""
     wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
     block = _block(node_capacity.empty_fleet(fleet), gang, wanted)
-    if block and not block.level and block.reason in SCARCE and block.resource != "pods":
+    if block and not block.level and block.reason in reasons.SCARCE and block.resource != "pods":
         return replace(block, reason=reasons.Reason.TOO_LARGE)
     return block
 
 
 def _block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
-) -> Block | None:
+) -> reasons.Rejection | None:
     """Return what blocks a gang on a snapshot, None if counts alone do not show it."""
     counts = smallest(gang)
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
@@ -144,10 +139,9 @@ def _block(
         if block:
             all_roles = _common_block(snapshot, gang, wanted, counts, within) if len(gang.roles) > 1 else None
             if all_roles and _is_worse(all_roles, block):
-                return replace(all_roles, detail=join("all roles together", all_roles.detail))
-            who = f"role {role.name}" if len(gang.roles) > 1 else ""
-            crowded = unsuited_nodes.crowded(snapshot.topology.tree, gang, pod)
-            return replace(block, detail=join(who, block.detail, crowded))
+                return all_roles.preceded_by(ALL_ROLES)
+            block = block.preceded_by(Cause.of("Role", role=role.name)) if len(gang.roles) > 1 else block
+            return block.followed_by(*unsuited_nodes.balances(snapshot.topology.tree, gang, pod))
     if len(gang.roles) < 2:
         return None
     for group in gang.groups:
@@ -157,22 +151,19 @@ def _block(
         own = [wanted[row] for row in rows], [counts[row] for row in rows]
         block = _common_block(snapshot, part, *own, within)
         if block:
-            who = f"roles {' and '.join(role.name for role in group)} together"
-            return replace(block, detail=join(who, block.detail))
+            return block.preceded_by(Cause.of("Roles", roles=tuple(role.name for role in group)))
     block = _common_block(snapshot, gang, wanted, counts, within)
-    return block and replace(block, detail=join("all roles together", block.detail))
+    return block and block.preceded_by(ALL_ROLES)
 
 
-def _is_worse(block: Block, other: Block) -> bool:
+def _is_worse(block: reasons.Rejection, other: reasons.Rejection) -> bool:
     """Return whether more is missing of the same in the same place."""
-    return block.missing > other.missing and replace(block, missing=0, detail="") == replace(
-        other, missing=0, detail=""
-    )
+    return block.missing > other.missing and replace(block, missing=other.missing, causes=other.causes) == other
 
 
 def _common_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
-) -> Block | None:
+) -> reasons.Rejection | None:
     """Return what keeps all roles out of one domain together that have room there one by one."""
     alike, summed = (block(snapshot, gang, wanted, counts, within) for block in (_alike_block, _sum_block))
     return summed if alike is None or (summed and _is_worse(summed, alike)) else alike
@@ -180,7 +171,7 @@ def _common_block(
 
 def _alike_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
-) -> Block | None:
+) -> reasons.Rejection | None:
     """Return what keeps the pods out together of roles that ask for the same, and for no domain of their own."""
     together: dict[gangs.Role, tuple[demands.Demand, int]] = {}
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
@@ -202,7 +193,7 @@ def role_block(
     need: int,
     within: int = 0,
     before: Ints | None = None,
-) -> Block | None:
+) -> reasons.Rejection | None:
     """Return what keeps `need` pods of one role out of a domain, None when they fit.
 
     Parameters
@@ -229,8 +220,8 @@ def role_block(
     if int(counts.sum(dtype=np.int64)) < need:
         block = replace(short_resources.short(snapshot, pod, need, vertex, within, before), level=level)
     else:
-        block = Block(_topology_reason(snapshot, counts, limit, need), level, nearest, need - most)
-    return replace(block, detail=join(block.detail, unsuited_nodes.left_out(snapshot.topology, pod)))
+        block = reasons.Rejection("", _topology_reason(snapshot, counts, limit, need), level, nearest, need - most)
+    return block.followed_by(*unsuited_nodes.exclusions(snapshot.topology, pod))
 
 
 def _topology_reason(
@@ -257,7 +248,7 @@ def _topology_reason(
 
 def _sum_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
-) -> Block | None:
+) -> reasons.Rejection | None:
     """Return the resource of which no domain of the gang's required level has enough for all roles together."""
     fabric_tree = snapshot.topology.tree
     end, top = int(fabric_tree.end[within]), int(fabric_tree.level[within])
@@ -268,5 +259,5 @@ def _sum_block(
         lacking = need - int(free[best])
         if lacking > 0:
             names = gang.constraint.required, fabric_tree.names[best]
-            return Block(reason, *names, lacking, unit)
+            return reasons.Rejection("", reason, *names, lacking, unit)
     return None

@@ -8,7 +8,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import gangs, reasons, requests
-from scheduler.placement.feasibility import blocks, node_capacity, refusals
+from scheduler.model.causes import Cause
+from scheduler.placement.feasibility import node_capacity, refusals
 from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
 
 Gpus = NDArray[np.uint32]
@@ -25,7 +26,7 @@ def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | N
 
 
 @fleet_caches.per_fleet(4096)
-def _never(fleet: topologies.Topology, gang: gangs.Gang) -> blocks.Block | None:
+def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     wanted = [least(role.request, partial(demands.compile_demand, fleet)) for role in gang.roles]
     block = short(node_capacity.empty_fleet(fleet), gang, wanted)
     return replace(block, reason=reasons.Reason.TOO_LARGE) if block and not block.level else block
@@ -45,7 +46,7 @@ def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest]
 
 def short(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
-) -> blocks.Block | None:
+) -> reasons.Rejection | None:
     """Return what the roles of a gang provably lack, None if no sum shows it; `within` is the only domain for it.
 
     Notes
@@ -62,10 +63,12 @@ def short(
         for reason, unit, free, need in _sums(snapshot, pool, [(pod, count) for _, pod, count in inside]):
             room = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
             if need > room.max():
-                who = "all roles" if len(inside) == len(roles) else " and ".join(role.name for role, _, _ in inside)
-                who = who if len(gang.roles) > 1 else "its pods"
-                nearest, detail = tree.names[domains[room.argmax()]], f"{who} together, on the nodes that they may use"
-                return blocks.Block(reason, level, nearest, need - int(room.max()), unit, detail)
+                some = () if len(inside) == len(roles) else tuple(role.name for role, _, _ in inside)
+                cause, nearest = (
+                    Cause.of("Pool", roles=some, several=len(gang.roles) > 1),
+                    tree.names[domains[room.argmax()]],
+                )
+                return reasons.Rejection("", reason, level, nearest, need - int(room.max()), unit, causes=(cause,))
     return None
 
 

@@ -7,7 +7,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import reasons, requests
-from scheduler.placement.feasibility import blocks, node_capacity
+from scheduler.model.causes import Cause
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import demands, snapshots
 
 Limits = Sequence[node_capacity.Limit]
@@ -24,7 +25,7 @@ def short(
     domain: int,
     within: int,
     before: NDArray[np.int64] | None = None,
-) -> blocks.Block:
+) -> reasons.Rejection:
     """Return the resource that blocks, without the level.
 
     Parameters
@@ -61,19 +62,20 @@ def short(
         np.minimum.reduce([each.pods for each in free_limits])[inside(snapshot, domain) > 0].sum(dtype=np.int64)
     )
     if held is not None:
-        more = f"for one more pod, and {reasons.counted(need - together, 'pod lacks', 'pods lack')} room"
-        return replace(held, detail=more) if need - together > 1 else held
+        return held.followed_by(Cause.of("MorePods", pods=need - together)) if need - together > 1 else held
     if enough:
-        others = ", ".join(other.unit for other in free_limits if (other.pods < limit.pods).any())
-        detail = f"enough {limit.unit} in all, but not on nodes with enough {others}" if others else ""
-        return blocks.Block(limit.reason, nearest=nearest, missing=need - together, detail=detail)
+        others = [other.unit for other in free_limits if (other.pods < limit.pods).any()]
+        causes = (Cause.of("OnDifferentNodes", units=(limit.unit, *others)),) if others else ()
+        return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - together, causes=causes)
     free, pods = _amounts(snapshot, limit, domain)
     if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
-        detail = "" if pods else _scattered(pod, limit)
-        return blocks.Block(reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, detail=detail)
+        causes = () if pods else (_scattered(pod, limit),)
+        return reasons.Rejection("", reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, causes=causes)
     if free < need * limit.each:
-        return blocks.Block(limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit)
-    return blocks.Block(limit.reason, nearest=nearest, missing=need - pods)
+        return reasons.Rejection(
+            "", limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit
+        )
+    return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - pods)
 
 
 def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> Iterator[node_capacity.Limit]:
@@ -82,40 +84,34 @@ def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> It
     if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
         return
     empty = list(node_capacity.limits(node_capacity.empty_fleet(snapshot.topology), pod))
-    for name, limit in {called(limit.unit): limit for limit in now}.items():
-        freed = [(idle if called(each.unit) == name else each).pods for each, idle in zip(now, empty, strict=True)]
+    for name, limit in {requests.canonical(limit.unit): limit for limit in now}.items():
+        freed = [
+            (idle if requests.canonical(each.unit) == name else each).pods
+            for each, idle in zip(now, empty, strict=True)
+        ]
         if (np.minimum.reduce(freed) * snapshot.up).sum(dtype=np.int64) >= need:
             yield limit
 
 
-def called(unit: str) -> str:
-    """Return a resource in the words of users, which are the same for the two that count one host port.
-
-    >>> called("a node's port 80/TCP"), called("addresses for port 80/TCP")
-    ('a free port 80/TCP', 'a free port 80/TCP')
-    """
-    return reasons.called(unit.replace(f"{requests.ONE_PER_NODE}port ", f"{requests.ADDRESSES}port "))
-
-
-def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> str:
-    """Say why no pod fits although enough is free in all."""
+def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
+    """Return why no pod fits although enough is free in all."""
+    is_share = pod.kind is requests.RequestKind.SHARE
     if pod.parts and pod.gpus > 1:
-        each = f"{pod.gpu_milli} GPU milli of each of " if pod.kind is requests.RequestKind.SHARE else ""
-        return f"a pod needs {each}{pod.gpus} GPUs of one node that suit its requests, and no node has these free"
-    if pod.kind is requests.RequestKind.SHARE:
-        return f"a pod needs {limit.each} {limit.unit} of one GPU, and no GPU has that much free"
-    return f"a pod needs {limit.each} GPUs of one node, and no node has more than {int(limit.free.max())} free"
+        return Cause.of("ScatteredParts", gpus=pod.gpus, milli=pod.gpu_milli * is_share)
+    if is_share:
+        return Cause.of("ScatteredShare", each=limit.each)
+    return Cause.of("ScatteredGPUs", each=limit.each, most=int(limit.free.max()))
 
 
-def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> blocks.Block | None:
+def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
     """Return the resource of which one pod asks for more than the largest node has, None if there is none."""
     for limit in empty:
         node = int(limit.free.argmax())
         most = int(limit.free[node])
         if limit.reason is not reasons.Reason.SHAPE and 0 < most < limit.each:
-            detail = f"one pod asks for {limit.each} {limit.unit}, and the largest node has {most}"
+            cause = Cause.of("Oversized", pods=1, each=limit.each, unit=limit.unit, most=most)
             name, reason = snapshot.topology.nodes[node].name, reasons.Reason.POD_TOO_LARGE
-            return blocks.Block(reason, nearest=name, missing=limit.each - most, resource=limit.unit, detail=detail)
+            return reasons.Rejection("", reason, "", name, limit.each - most, limit.unit, causes=(cause,))
     return None
 
 
@@ -147,7 +143,9 @@ def _best_to_free(now: Limits, empty: Limits) -> int:
     return totals.index(max(totals))
 
 
-def _short_node(snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: int, domain: int) -> blocks.Block | None:
+def _short_node(
+    snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: int, domain: int
+) -> reasons.Rejection | None:
     """Return what the node lacks that lacks least of a resource for one more pod; None if pods hold nothing that counts."""
     limit = now[row]
     others = [other.pods for i, other in enumerate(now) if i != row]
@@ -158,7 +156,7 @@ def _short_node(snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: i
     missing = limit.each * (limit.pods[nodes].astype(np.int64) + 1) - limit.free[nodes]
     node = int(missing.argmin())
     name = snapshot.topology.nodes[int(nodes[node])].name
-    return blocks.Block(limit.reason, nearest=name, missing=int(missing[node]), resource=limit.unit)
+    return reasons.Rejection("", limit.reason, nearest=name, missing=int(missing[node]), resource=limit.unit)
 
 
 def _amounts(snapshot: snapshots.Snapshot, limit: node_capacity.Limit, domain: int) -> tuple[int, int]:

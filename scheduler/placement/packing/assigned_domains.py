@@ -5,13 +5,14 @@ spread) holds all the same: places that contradict it are refused.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import gangs, reasons
-from scheduler.placement.feasibility import blocks, domain_capacity, node_capacity, refusals
+from scheduler.model.causes import Cause
+from scheduler.placement.feasibility import domain_capacity, node_capacity, refusals
 from scheduler.snapshot import demands, snapshots, topologies, trees
 
 Ints = NDArray[np.int64]
@@ -70,30 +71,22 @@ def no_room(
 ) -> reasons.Rejection:
     """Return the refusal of a gang for which a place lacks room: what the place lacks."""
     tree = snapshot.topology.tree
-    whose = f" of role {role.name}" if len(gang.roles) > 1 else ""
-    bound = f"it was assigned for {reasons.counted(need, 'pod')}{whose}"
     low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
     free = node_capacity.pods_that_fit(snapshot, pod, low, high)
     level = int(tree.level[vertex])
     limit = domain_capacity.Bounds(required=level)
     blocked = refusals.role_block(snapshot, pod, limit, need, vertex)
     if blocked is None:  # by itself the place has the room: another constraint of the role leaves less
-        blocked = blocks.Block(reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
-    named = blocks.Block(
-        blocked.reason,
-        tree.levels[level] if level else "",
-        tree.names[vertex],
-        blocked.missing,
-        blocked.resource,
-        blocks.join(bound, blocked.detail),
-    )
-    return named.of(gang)
+        blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
+    assigned = Cause.of("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
+    there = replace(blocked, level=tree.levels[level] if level else "", nearest=tree.names[vertex])
+    return there.preceded_by(assigned).of(gang)
 
 
 def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
     """Return the refusal of a gang that is bound to a domain which the fleet does not have just now."""
-    detail = f"domain {name}, to which the gang is assigned, is not in the fleet"
-    return reasons.Rejection(gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.minimum, detail=detail)
+    cause = Cause.of("AssignedDomainGone", domain=name)
+    return reasons.Rejection(gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.minimum, causes=(cause,))
 
 
 def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> reasons.Rejection | None:
@@ -116,8 +109,8 @@ def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapsh
         problem = problem or _torn(fleet.tree, required, nodes, max(1, len(nodes)))
     if problem is None:
         return None
-    reason, level, detail = problem
-    return reasons.Rejection(gang.name, reason, level, missing=1, detail=detail)
+    reason, level, cause = problem
+    return reasons.Rejection(gang.name, reason, level, missing=1, causes=(cause,))
 
 
 def spreads(role: gangs.Role) -> list[gangs.Spread]:
@@ -126,7 +119,7 @@ def spreads(role: gangs.Role) -> list[gangs.Spread]:
     return own + [gangs.Spread(level, pods) for level, pods in role.request.caps]
 
 
-_Problem = tuple[reasons.Reason, str, str]
+_Problem = tuple[reasons.Reason, str, Cause]
 
 
 def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -> _Problem | None:
@@ -139,8 +132,7 @@ def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -
         group = above[start : start + size]
         if (group != group[0]).any() or group[0] < 0:
             names = sorted({fabric_tree.names[vertex] for vertex in group.tolist() if vertex >= 0})
-            detail = f"the gang is bound to places in {', '.join(names[:4]) or f'no {level}'}, and asks for one {level}"
-            return reasons.Reason.DOMAIN, level, detail
+            return reasons.Reason.DOMAIN, level, Cause.of("AssignedApart", domains=tuple(names[:4]), level=level)
     return None
 
 
@@ -152,7 +144,7 @@ def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints)
     worst = int(counts.argmax())
     if counts[worst] <= spread.max_pods:
         return None
-    detail = (
-        f"{int(counts[worst])} pods are bound to {fabric_tree.names[vertex[worst]]}, and {spread.max_pods} may be there"
+    cause = Cause.of(
+        "AssignedTooMany", pods=int(counts[worst]), domain=fabric_tree.names[vertex[worst]], most=spread.max_pods
     )
-    return reasons.Reason.SPREAD, spread.level, detail
+    return reasons.Reason.SPREAD, spread.level, cause

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from scheduler.cluster import fleet, foreign_usage, mirror, world
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, queue_config, run_times
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import (
     adoptions,
     gang_registry,
@@ -27,7 +28,6 @@ from scheduler.lifecycle import (
 )
 from scheduler.lifecycle.phases import pending_followers, podless_groups
 from scheduler.lifecycle.views import gang_views, refused_nodes, scheduler_signs, workload_priorities
-from scheduler.messages import true_reasons
 from scheduler.model import reasons
 from scheduler.objects import kueue
 from scheduler.placement import scoring_policies
@@ -274,7 +274,7 @@ class ControlLoop:
 
     def why(self, key: str) -> reasons.Rejection | None:
         """Return why a gang waits, as of now."""
-        return true_reasons.why(self.machine, key)
+        return diagnoses.why(self.machine, key)
 
     def _assemble(self) -> None:
         """Make the machine for the fleet of this moment, and the steps of a turn around it."""

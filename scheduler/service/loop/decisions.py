@@ -10,15 +10,16 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import fleet, shared_claims, world
 from scheduler.common.apiserver import backoffs, timestamps
-from scheduler.gang import deadlines, decision_machine, effects, events, holdings
+from scheduler.gang import deadlines, decision_machine, effects, events, holdings, preemptible_gangs
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
-from scheduler.lifecycle import cooldowns, gang_registry, overdue_pods, preemptible_gangs, queue_places, tracked_gangs
+from scheduler.lifecycle import cooldowns, gang_registry, overdue_pods, queue_places, tracked_gangs
 from scheduler.lifecycle.views import disruption_budgets, gang_views, node_demand, plan_builder, recreated_gangs
 from scheduler.messages import (
     cause_finders,
     gang_messages,
+    refusal_messages,
     reservation_answer,
-    true_reasons,
     waits,
     wording,
 )
@@ -185,7 +186,7 @@ class Decisions:
         took_s = time.perf_counter() - began
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self.places.leave(event.name)
-        follows = [true_reasons.of_effect(self.machine, effect, event) for effect in follows]
+        follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, follows, took_s)
         self.room_appeared |= isinstance(event, GIVES_ROOM) or self.machine.reservations.has_opened(reserved)
         self.room_appeared |= any(isinstance(effect, LEAVES_ROOM) for effect in follows)
@@ -313,7 +314,7 @@ class Decisions:
 
     def say_why(self, gang: tracked_gangs.TrackedGang) -> None:
         """Say why a gang waits, if it does."""
-        refusal = true_reasons.why(self.machine, gang.key)
+        refusal = diagnoses.why(self.machine, gang.key)
         if refusal is not None:
             self.executor.say_waiting(gang, refusal, self.beside(gang, refusal))
 
@@ -396,7 +397,7 @@ class Decisions:
                     cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED)
                 )
                 self.executor.say_rejected(gang, rejection, left_out + advice)
-                text = gang_messages.refusal_text(rejection) + advice
+                text = refusal_messages.text(rejection) + advice
                 self._answer(gang, reservation_answer.Wait(text))  # another fleet may hold it
             case effects.EvictPods():
                 self._evict_pods(gang, effect)
@@ -469,7 +470,7 @@ class Decisions:
         keys = {*machine.queue.waiting, *self.registry.short} - {gang.key}
         lacking = (each.workload.gang for key, each in self.registry.gangs.items() if key in keys)
         rivals = (other for other in lacking if other and other.priority >= asked.as_victim)
-        rivals = (other for other in rivals if true_reasons.selects_any(machine, other, nodes))
+        rivals = (other for other in rivals if preemptible_gangs.selects_any(machine, other, nodes))
         if any(other.name in machine.held or preemptible_gangs.gains(machine, other, asked) for other in rivals):
             return False
         return gang.key in machine.held or machine.ledger.allows(asked)
@@ -558,7 +559,7 @@ class Decisions:
         beside = self.beside(gang, rejection)
         if not gang.left:
             self.executor.say_waiting(gang, rejection, beside)
-        self._answer(gang, reservation_answer.Wait(gang_messages.refusal_text(rejection) + beside))
+        self._answer(gang, reservation_answer.Wait(refusal_messages.text(rejection) + beside, soon=rejection.ends_soon))
 
     def _answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
         if gang.reserver:

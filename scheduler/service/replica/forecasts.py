@@ -11,7 +11,8 @@ from scheduler.forecast import past_forecasts, past_gangs, start_times
 from scheduler.gang import effects, events
 from scheduler.lifecycle import observers
 from scheduler.lifecycle.views import recreated_gangs
-from scheduler.messages import forecast_grounds, true_reasons
+from scheduler.messages import forecast_grounds, wording
+from scheduler.model import causes
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import forecast_workers
@@ -97,7 +98,7 @@ class Forecasts(observers.Listener):
         entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
         if entry is None or entry.number != number:
             return False
-        return not (gang and (gang.left or true_reasons.IN_VAIN in gang.said))
+        return not (gang and (gang.left or wording.describe([causes.TOO_FEW_NODES]) in gang.said))
 
     def _ending(self) -> dict[str, float]:
         """Return in how many seconds gangs are gone whose pods are all being deleted and do not come back.

@@ -23,6 +23,7 @@ from opentelemetry.util import types
 
 from scheduler.gang import effects
 from scheduler.lifecycle import observers, timelines
+from scheduler.messages import refusal_messages
 from scheduler.service.tracing import context
 
 MAX_NOTES = 16
@@ -147,7 +148,7 @@ class Spans(observers.Listener):
         note = (
             time.monotonic(),
             name,
-            {"muster.reason": effect.rejection.reason.value, "message": str(effect.rejection)},
+            {"muster.reason": effect.rejection.reason.value, "message": refusal_messages.summary(effect.rejection)},
         )
         story = self._story(timeline)
         story.waits = [*story.waits[-MAX_NOTES + 1 :], note]

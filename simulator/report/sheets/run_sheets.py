@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from scheduler.messages import refusal_messages
 from simulator import metrics, outcomes, scenario
 from simulator.report import figures, sheet, units, words
 from simulator.trace import summary
@@ -167,7 +168,7 @@ def blocked_sheet(run: scenario.Run) -> sheet.Sheet:
     rows = []
     for row, refused in sorted(outcome.refusals.items())[:SHOWN]:
         fate = "refused" if outcome.jobs.state[row] == outcomes.State.REJECTED else "waiting"
-        rows.append((str(outcome.trace.names[row]), str(size[row]), fate, str(refused)))
+        rows.append((str(outcome.trace.names[row]), str(size[row]), fate, refusal_messages.summary(refused)))
     note = f"The first {SHOWN} of {len(outcome.refusals)}." if len(outcome.refusals) > SHOWN else ""
     return sheet.sheet("Jobs that did not run", "<job|GPUs|<fate|<why", rows, note)
 

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import decision_machine, effects, events
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, requests
 from tests.gang.constraints.node_pools import POOL, core, pools
 from tests.gang.spread_checks import GPUS, binds
@@ -101,7 +102,7 @@ def test_the_gang_leaves_that_has_the_missing_value() -> None:
 def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) -> None:
     machine = with_full_pool(mode=mode, patience_s=5.0)
     waits = only(machine.handle(events.GangSubmitted(gang("g", pods, 1, label_rules=(APART,))), 1), effects.Wait)
-    assert "more values of pool" in str(waits.rejection)
+    assert "more values of pool" in refusal_messages.summary(waits.rejection)
     machine.handle(events.GangSubmitted(gang("later", 1, 1)), 10)
     kept = machine.reservations.starving.nodes if machine.reservations.starving else ()
     assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])

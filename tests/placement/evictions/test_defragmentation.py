@@ -5,6 +5,7 @@ from itertools import combinations
 
 from hypothesis import given, settings, strategies
 
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, victim_search
@@ -54,7 +55,7 @@ def test_no_moves_without_room_elsewhere() -> None:
         start(snapshot, score, fleets.workers(3, f"g{i}", gpus=1), within=int(fleet.tree.vertex[i])) for i in range(2)
     ]
     answer = defragmentation.find_moves(searches.Search(snapshot, score), fleets.workers(1, "new", gpus=4), running)
-    assert isinstance(answer, reasons.Rejection) and "no moves" in answer.detail
+    assert isinstance(answer, reasons.Rejection) and "no moves" in refusal_messages.detail(answer)
 
 
 def cheapest(fleet: topologies.Topology, new: gangs.Gang, running: Sequence[victim_search.Running]) -> int | None:

@@ -4,6 +4,7 @@ from itertools import combinations
 
 from hypothesis import given, settings, strategies
 
+from scheduler.messages import refusal_messages
 from scheduler.model import reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import preemption, victim_search
@@ -84,7 +85,7 @@ def test_equal_or_higher_priority_and_protected_gangs_stay() -> None:
     ]
     answer = preemption.preempt(snapshot, fleets.workers(1, "new", gpus=4, priority=5), score, running)
     assert isinstance(answer, reasons.Rejection)
-    assert answer.reason is reasons.Reason.GPUS and "no gang of lower priority" in answer.detail
+    assert answer.reason is reasons.Reason.GPUS and "no gang of lower priority" in refusal_messages.detail(answer)
 
 
 def test_a_gang_that_no_eviction_helps_is_refused() -> None:
@@ -93,7 +94,9 @@ def test_a_gang_that_no_eviction_helps_is_refused() -> None:
     assert isinstance(answer, reasons.Rejection) and answer.permanent
     snapshot.set_up(3, False)
     less = preemption.preempt(snapshot, fleets.workers(4, "new", gpus=4, priority=9), score, running)
-    assert isinstance(less, reasons.Rejection) and not less.permanent and "would not help" in less.detail
+    assert (
+        isinstance(less, reasons.Rejection) and not less.permanent and "would not help" in refusal_messages.detail(less)
+    )
 
 
 def test_the_default_cost_is_gpus_times_priority() -> None:

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies
 
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission, nodes, reasons, requests
 from scheduler.model.node_admission import Admission, Requirement, Toleration
 from scheduler.placement import bandwidths, engine, placements, scorings
@@ -113,20 +114,20 @@ def refused(answer: object) -> reasons.Rejection:
 def test_a_selector_that_no_node_has_is_named_and_permanent() -> None:
     refusal = refused(place(pools(), gang(1, selector(pool="nowhere"))))
     assert refusal.reason is reasons.Reason.NO_SUCH_NODE and refusal.permanent
-    assert "none of 6 nodes with such devices has pool=nowhere" in str(refusal)
+    assert "none of 6 nodes with such devices has pool=nowhere" in refusal_messages.summary(refusal)
 
 
 def test_taints_are_named_and_never_permanent() -> None:
     refusal = refused(place(pools(DEDICATED), gang(1, LAST)))
     assert refusal.reason is reasons.Reason.TAINTS and not refusal.permanent
-    assert "dedicated=ml:NoSchedule (1 node)" in str(refusal)
+    assert "dedicated=ml:NoSchedule (1 node)" in refusal_messages.summary(refusal)
 
 
 @pytest.mark.parametrize(("pods", "wanted"), [(1, selector(pool="b", size="1")), (4, selector(pool="b"))])
 def test_closed_nodes_are_named_only_where_the_selector_leaves_them(pods: int, wanted: Admission) -> None:
     """Of the second gang some nodes are open, but too few."""
     refusal = refused(place(pools(), gang(pods, replace(wanted, closed=("r0n0", "r1n1")))))
-    assert "closed to it: r1n1" in str(refusal) and "r0n0" not in str(refusal)
+    assert "closed to it: r1n1" in refusal_messages.summary(refusal) and "r0n0" not in refusal_messages.summary(refusal)
 
 
 def test_what_the_selector_and_taints_leave_is_told_beside_the_reason() -> None:
@@ -134,10 +135,9 @@ def test_what_the_selector_and_taints_leave_is_told_beside_the_reason() -> None:
     asked = gang(4, selector(pool="b"))
     refusal = refused(place(fleet, asked))
     assert refusal.reason is reasons.Reason.GPUS and refusal.missing == 4 and not refusal.permanent
-    assert (
-        "4 of 6 nodes have pool=b" in refusal.detail
-        and "taints keep it off 1: dedicated=ml:NoSchedule" in refusal.detail
-    )
+    assert "4 of 6 nodes have pool=b" in refusal_messages.detail(
+        refusal
+    ) and "taints keep it off 1: dedicated=ml:NoSchedule" in refusal_messages.detail(refusal)
     assert len(names(place(fleet, replace(asked, roles=(_tolerant(asked.roles[0]),))), fleet)) == 4
 
 

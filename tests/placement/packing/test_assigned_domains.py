@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.gang import replacements
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import bandwidths, engine, placements
 from scheduler.placement.evictions import preemption
@@ -72,7 +73,9 @@ def test_a_full_place_is_named_although_others_are_free() -> None:
     answer = place(gang(("n00", 1), ("n01", 1)), busy("n01"))
     assert isinstance(answer, reasons.Rejection) and not answer.permanent
     assert (answer.reason, answer.level, answer.nearest) == (reasons.Reason.GPUS, "node", "n01")
-    assert (answer.missing, answer.resource) == (1, "GPUs") and "it was assigned for 1 pod" in answer.detail
+    assert (answer.missing, answer.resource) == (1, "GPUs") and "it was assigned for 1 pod" in refusal_messages.detail(
+        answer
+    )
     answer = place(gang(("b0/r1", 3), ("b0/r0", 1)), busy("n10", "n11"))
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.level, answer.nearest, answer.missing) == (reasons.Reason.GPUS, "rack", "b0/r1", 2)
@@ -81,7 +84,7 @@ def test_a_full_place_is_named_although_others_are_free() -> None:
 def test_a_place_that_is_not_there_is_waited_for() -> None:
     answer = place(gang(("n00", 1), ("n99", 1)))
     assert isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.DOMAIN and not answer.permanent
-    assert "domain n99, to which the gang is assigned, is not in the fleet" in str(answer)
+    assert "domain n99, to which the gang is assigned, is not in the fleet" in refusal_messages.summary(answer)
 
 
 def test_a_search_that_is_confined_elsewhere_finds_nothing() -> None:
@@ -93,14 +96,14 @@ def test_a_search_that_is_confined_elsewhere_finds_nothing() -> None:
 def test_what_the_gang_asks_for_itself_holds_too() -> None:
     torn = place(gang(("n00", 1), ("n10", 1), constraint=gangs.TopologyConstraint("rack")))
     assert isinstance(torn, reasons.Rejection) and torn.reason is reasons.Reason.DOMAIN
-    assert "places in b0/r0, b0/r1, and asks for one rack" in torn.detail
+    assert "places in b0/r0, b0/r1, and asks for one rack" in refusal_messages.detail(torn)
     assert names(place(gang(("n00", 1), ("n01", 1), constraint=gangs.TopologyConstraint("rack")))) == ["n00", "n01"]
     segments = gang(("n00", 1), ("n10", 1), ("n11", 2), segment=gangs.Segment(2, "rack"), pod=replace(POD, gpus=2))
     torn = place(segments)
     assert isinstance(torn, reasons.Rejection) and torn.reason is reasons.Reason.SEGMENT
     crowded = place(gang(("n00", 1), ("n01", 1), spread=gangs.Spread("rack", 1)))
     assert isinstance(crowded, reasons.Rejection) and crowded.reason is reasons.Reason.SPREAD
-    assert "2 pods are bound to b0/r0, and 1 may be there" in crowded.detail
+    assert "2 pods are bound to b0/r0, and 1 may be there" in refusal_messages.detail(crowded)
 
 
 def test_roles_without_places_go_beside_those_with() -> None:
@@ -120,7 +123,9 @@ def test_a_role_without_places_goes_to_the_domain_of_its_group() -> None:
     assert sorted(names(place(gangs.Gang("g", (other, mate, own))))[:3]) == ["n00", "n01", "n02"]
     assert isinstance(place(gangs.Gang("g", (mate, own)), busy("n11", "n12")), reasons.Rejection)
     torn = place(gangs.Gang("g", (own, replace(mate, places=(gangs.Place("n00", 1),)))))
-    assert isinstance(torn, reasons.Rejection) and "places in b0/r0, b0/r1, and asks for one rack" in torn.detail
+    assert isinstance(
+        torn, reasons.Rejection
+    ) and "places in b0/r0, b0/r1, and asks for one rack" in refusal_messages.detail(torn)
 
 
 def test_roles_share_a_node_that_both_were_given() -> None:

@@ -10,9 +10,10 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.gang import effects, events, machine_state, queue_config
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle.views import node_demand
-from scheduler.messages import gang_messages, true_reasons
+from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, levels, node_admission, reasons, requests
 from scheduler.objects import volumes
 from scheduler.placement import placements
@@ -56,7 +57,7 @@ def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
     role = replace(first.roles[0], request=request)
     machine.handle(events.GangSubmitted(replace(first, name="other", roles=(role,))), 0)
     machine.handle(events.GangSubmitted(replace(first, roles=(replace(role, followers=gangs.Followers("", 1)),))), 1)
-    text = str(true_reasons.why(machine, "first"))
+    text = refusal_messages.summary(diagnoses.why(machine, "first"))
     assert text.startswith("InsufficientGPUs") and "lacks 4 GPUs (with the pods of its later stages" in text
 
 
@@ -66,7 +67,7 @@ def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
     request = replace(first.roles[0].request, nodes=node_admission.Admission((chosen,)))
     role = replace(first.roles[0], request=request, followers=gangs.Followers("", 1, replace(request, cpu_milli=1)))
     machine.handle(events.GangSubmitted(replace(first, roles=(role,))), 0)
-    assert "with the pods of its later stages" in str(true_reasons.why(machine, "first"))
+    assert "with the pods of its later stages" in refusal_messages.summary(diagnoses.why(machine, "first"))
 
 
 @pytest.mark.parametrize(
@@ -426,7 +427,7 @@ def test_the_nearest_domain_is_one_that_the_gang_may_use() -> None:
     role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
     machine.handle(events.GangSubmitted(replace(wide, name="other", roles=(role,))), 0)
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 1)
-    assert "r1, which lacks 8 GPUs" in str(true_reasons.why(machine, "wide"))
+    assert "r1, which lacks 8 GPUs" in refusal_messages.summary(diagnoses.why(machine, "wide"))
 
 
 def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
@@ -438,9 +439,9 @@ def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
     machine.handle(events.Bound("wide"), 0)
     event = events.GangChanged(replace(wide, roles=(role,)), (-1, -1))
     [effect] = machine.handle(event, 1)
-    reported = true_reasons.of_effect(machine, effect, event)
+    reported = diagnoses.of_effect(machine, effect, event)
     assert reported != effect and isinstance(reported, effects.Wait)
-    assert "r1, which lacks 8 GPUs" in str(reported.rejection)
+    assert "r1, which lacks 8 GPUs" in refusal_messages.summary(reported.rejection)
 
 
 def _role(name: str, gpus: int, hosts: slice, cpu_milli: int = 1, count: int = 1) -> gangs.Role:
@@ -464,15 +465,17 @@ def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
     machine, ray = core(), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
     with pytest.MonkeyPatch.context() as patched:  # it waits, as if its nodes were only in use
         patched.setattr("scheduler.placement.feasibility.role_pools.never", lambda *_: None)
-        reported = true_reasons.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
+        reported = diagnoses.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
     assert isinstance(reported, effects.Wait)
-    assert str(reported.rejection).startswith(reason) and lacks in str(reported.rejection)
+    assert refusal_messages.summary(reported.rejection).startswith(reason) and lacks in refusal_messages.summary(
+        reported.rejection
+    )
     assert node_demand.would_end(reported.rejection, machine.scoring.topology.tree)
     [never] = core().handle(events.GangSubmitted(ray), 0)
     assert (
         isinstance(never, effects.Reject)
-        and "even when empty" in str(never.rejection)
-        and lacks in str(never.rejection)
+        and "even when empty" in refusal_messages.summary(never.rejection)
+        and lacks in refusal_messages.summary(never.rejection)
     )
     assert node_demand.would_end(never.rejection, machine.scoring.topology.tree)
 
@@ -550,7 +553,7 @@ def test_pods_with_alternatives_lack_what_all_of_these_lack(counts: tuple[int, .
     machine.handle(events.GangSubmitted(gangs.Gang("busy", (_role("a", 4, slice(busy), count=busy),))), 0)
     roles = tuple(_either(f"r{row}", count, *ways) for row, count in enumerate(counts))
     machine.handle(events.GangSubmitted(gangs.Gang("g", roles)), 0)
-    text = str(true_reasons.why(machine, "g"))
+    text = refusal_messages.summary(diagnoses.why(machine, "g"))
     assert text.startswith("InsufficientGPUs") and f"lacks {lacks} GPUs" in text
 
 
@@ -617,9 +620,9 @@ def test_new_pods_that_lack_quota_are_told_if_no_node_could_hold_them(gpus: int,
     more = gangs.Role("more", 1, requests.PodRequest(gpus=gpus))
     event = events.GangChanged(replace(small, roles=(*small.roles, more), min_member=1), (0, -1))
     [effect] = machine.handle(event, 1)
-    reported = true_reasons.of_effect(machine, effect, event)
+    reported = diagnoses.of_effect(machine, effect, event)
     assert isinstance(reported, effects.Wait) and reported.rejection.reason is reasons.Reason.QUOTA
-    assert ("one pod asks for 32 GPUs" in str(reported.rejection)) == in_vain
+    assert ("one pod asks for 32 GPUs" in refusal_messages.summary(reported.rejection)) == in_vain
 
 
 @pytest.mark.parametrize(("least", "reason"), [(1, reasons.Reason.GPUS), (0, reasons.Reason.TOO_LARGE)])
@@ -634,7 +637,7 @@ def test_more_new_pods_than_the_fleet_holds_are_counted_beside_those_that_run(
     count = int(machine.scoring.topology.gpus.sum()) + 5
     grown = replace(small, roles=(replace(small.roles[0], count=count),), min_member=least)
     event = events.GangChanged(grown, (0, *[-1] * (count - 1)))
-    reported = true_reasons.of_effect(machine, machine.handle(event, 1)[0], event)
+    reported = diagnoses.of_effect(machine, machine.handle(event, 1)[0], event)
     assert isinstance(reported, effects.Wait | effects.Reject)
     refusal = reported.rejection
     assert (refusal.reason, refusal.missing, refusal.permanent) == (reason, 5, not least)
@@ -646,10 +649,12 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     machine.handle(events.GangSubmitted(runs), 0)
     machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
     machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
-    refusal = true_reasons.why(machine, "waits")
+    refusal = diagnoses.why(machine, "waits")
     assert refusal and refusal.reason is reasons.Reason.QUOTA and "waits" in machine.reservations.of(Purpose.QUOTA)
-    assert "quota alone would not help" in refusal.detail and "is kept" not in refusal.detail
-    assert "would not help" not in str(true_reasons.why(machine, "late"))
+    assert "quota alone would not help" in refusal_messages.detail(
+        refusal
+    ) and "is kept" not in refusal_messages.detail(refusal)
+    assert "would not help" not in refusal_messages.summary(diagnoses.why(machine, "late"))
 
 
 def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:
@@ -657,9 +662,9 @@ def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:
     for name in ("runs", "due"):
         machine.handle(events.GangSubmitted(gang(name, 6)), 0)
     machine.handle(events.GangSubmitted(gang("important", 6, priority=5)), 20)
-    refusal = true_reasons.why(machine, "due")
-    assert refusal and "kept for it" in refusal.detail
-    assert true_reasons.restated(machine, refusal).detail.count("more important gangs still go first") == 1
+    refusal = diagnoses.why(machine, "due")
+    assert refusal and "kept for it" in refusal_messages.detail(refusal)
+    assert diagnoses.diagnose(machine, refusal).detail.count("more important gangs still go first") == 1
 
 
 def test_a_gang_does_not_run_while_none_of_its_pods_can_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -694,7 +699,7 @@ def test_unlike_new_pods_lack_their_gpus_together(level: str) -> None:
         machine.handle(events.Bound(each.name), 0)
     more = tuple(gangs.Role(f"of-{gpus}", 1, requests.PodRequest(gpus=gpus)) for gpus in (3, 4))
     event = events.GangChanged(replace(small, roles=(*small.roles, *more), min_member=1), (0, -1, -1))
-    reported = true_reasons.of_effect(machine, machine.handle(event, 1)[0], event)
+    reported = diagnoses.of_effect(machine, machine.handle(event, 1)[0], event)
     assert isinstance(reported, effects.Wait)
     assert (reported.rejection.missing, reported.rejection.resource) == (7, "GPUs")
 
@@ -705,6 +710,6 @@ def test_an_empty_term_of_a_node_affinity_is_named(lived: Live) -> None:
         pod(town, "web-0", "web", affinity={"nodeAffinity": empty}, nodeSelector={levels.HOSTNAME: nodes(town)[0]})
         await asyncio.sleep(20)
         [record] = town.of(towns.RECORDS)
-        assert true_reasons.EMPTY_TERM in record["status"]["message"] and "nothing" not in record["status"]["message"]
+        assert "has only empty terms" in record["status"]["message"] and "nothing" not in record["status"]["message"]
 
     lived(play)

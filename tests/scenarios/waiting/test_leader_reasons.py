@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from scheduler.gang import effects, events
-from scheduler.messages import true_reasons
+from scheduler.gang.diagnosis import diagnoses
+from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
 from tests.support.small_core import NAMES, core, gang, gpus
 
@@ -24,10 +25,10 @@ def test_leaders_lack_domains(leaders: int, followers: int, words: str) -> None:
         machine.handle(events.Occupied(f"pod/{name}", name, gpus(0b1)), 0)
     role = replace(asked.roles[0], followers=gangs.Followers("rack", followers), spread=gangs.Spread("rack", 1))
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=(role,))), 1)
-    said = true_reasons.of_effect(machine, effect)
+    said = diagnoses.of_effect(machine, effect)
     assert isinstance(said, effects.Wait | effects.Reject)
-    assert said.rejection.reason is reasons.Reason.DOMAIN and words in str(said.rejection)
-    assert true_reasons.why(machine, "g") in (said.rejection, None)
+    assert said.rejection.reason is reasons.Reason.DOMAIN and words in refusal_messages.summary(said.rejection)
+    assert diagnoses.why(machine, "g") in (said.rejection, None)
 
 
 def test_a_spread_that_the_pods_ask_for_stays_their_reason() -> None:
@@ -35,5 +36,5 @@ def test_a_spread_that_the_pods_ask_for_stays_their_reason() -> None:
     request = replace(asked.roles[0].request, caps=(("node", 1),))
     role = replace(asked.roles[0], request=request, followers=gangs.Followers("cluster", len(NAMES)))
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=(role,))), 1)
-    said = true_reasons.of_effect(machine, effect)
+    said = diagnoses.of_effect(machine, effect)
     assert isinstance(said, effects.Reject) and said.rejection.reason is reasons.Reason.SPREAD

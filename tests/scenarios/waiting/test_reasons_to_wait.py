@@ -10,8 +10,9 @@ import pytest
 
 from scheduler.cluster import world
 from scheduler.gang import effects, events, queue_config
+from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import overdue_pods, patience
-from scheduler.messages import operator_advice, true_reasons, wording
+from scheduler.messages import operator_advice, refusal_messages, wording
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
@@ -215,8 +216,8 @@ def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_
     role = replace(wide.roles[0], request=replace(wide.roles[0].request, nodes=node_admission.Admission((chosen,))))
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 0)
     urgent = events.GangSubmitted(replace(wide, name="urgent", roles=(role,), priority=5))
-    waits = true_reasons.of_effect(machine, machine.handle(urgent, 1)[0], urgent)
-    assert isinstance(waits, effects.Wait) and "b0/r0" not in str(waits.rejection)
+    waits = diagnoses.of_effect(machine, machine.handle(urgent, 1)[0], urgent)
+    assert isinstance(waits, effects.Wait) and "b0/r0" not in refusal_messages.summary(waits.rejection)
 
 
 @pytest.mark.parametrize(
@@ -233,7 +234,5 @@ def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node
         known.store["pods"]["ml", each.name] = each  # type: ignore[index]
     workload = SimpleNamespace(identity=identities.lws("ml", "w", waits), members=[SimpleNamespace(pod=own)])
     workload.gang = gangs.Gang("ml/w", (gangs.Role("worker", 1, requests.PodRequest(gpus=1)),))
-    wait = SimpleNamespace(
-        known=known, workload=workload, refusal=reasons.Rejection("ml/w", reasons.Reason.GPUS), soon=False
-    )
+    wait = SimpleNamespace(known=known, workload=workload, refusal=reasons.Rejection("ml/w", reasons.Reason.GPUS))
     assert ("scale the set down" in wording.describe(operator_advice.older_replicas(cast("Any", wait)))) is named

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from scheduler.cluster import world
-from scheduler.gang import decision_machine
-from scheduler.lifecycle import patience, preemptible_gangs, tracked_gangs
+from scheduler.gang import decision_machine, preemptible_gangs
+from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.model import gangs, names
 from scheduler.objects import pods
 from scheduler.service.loop import decisions

@@ -5,7 +5,7 @@ from collections.abc import Set
 from scheduler.gang import decision_machine
 from scheduler.model import gangs
 from scheduler.placement import engine
-from scheduler.snapshot import snapshots
+from scheduler.snapshot import admissions, snapshots
 
 
 def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = False) -> set[str]:
@@ -45,3 +45,10 @@ def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gan
     if not (gang.tenant == victim.tenant or ledger.allows(gang) or ledger.entitled(gang)):
         return False
     return engine.fits(room_without(machine, gang, gang.in_pods), gang, machine.scoring, machine.tiers)
+
+
+def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
+    """Return whether the selectors and tolerations of a gang let a pod of it on one of some nodes."""
+    fleet = machine.scoring.topology
+    rows = [fleet.row[name] for name in nodes if name in fleet.row]
+    return bool(admissions.of_any_pod(fleet, gang).lasting[rows].any())

@@ -1,0 +1,149 @@
+"""The one diagnosis: refines the machine's refusal of a gang, step by step, into the causes that block it.
+
+It runs outside `Machine.handle`, when a refusal is reported, so that it costs the queue and the simulator nothing.
+"""
+
+from collections.abc import Callable, Container, Iterable
+from dataclasses import replace
+from typing import TypeVar
+
+from scheduler.gang import decision_machine, effects, events, foreign_pods, serving
+from scheduler.gang.diagnosis import growth, probes, relaxations, shortfalls, written_rules
+from scheduler.model import causes
+from scheduler.model.causes import Cause, Source
+from scheduler.model.reasons import SHORTAGES, Reason, Rejection
+
+P = TypeVar("P", bound=probes.Probe)
+
+Step = tuple[Container[Reason], Callable[[P, Rejection], Rejection]]
+"""The reasons to which a step applies, as the steps before it have left the refusal, and the step."""
+
+ANY = frozenset(Reason)
+
+BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
+"""The rules as which the engine is told that a leader needs a domain for itself and its followers."""
+
+NO_PODS = {foreign_pods.COMING: causes.DAEMONS_EXPECTED, foreign_pods.DETACHING: causes.VOLUMES_DETACHING}
+"""What replaces `causes.PODS_TERMINATING` for holders that are no pods, by their kind."""
+
+
+def _of_holders(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Tell apart what is about to be free: the machine takes all of it for terminating pods."""
+    staying: set[str] = set()
+    for kind, cause in NO_PODS.items() if causes.PODS_TERMINATING in refusal.causes else ():
+        own = {holder for holder in probe.machine.foreign.ending if holder.startswith(f"{kind}/")}
+        staying |= own
+        if own and probe.entry and not serving.starts_soon(probe.machine, probe.entry, staying):
+            return refusal.replacing(causes.PODS_TERMINATING, cause)
+    return refusal
+
+
+def _with_own_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Add the nodes that are reserved for the gang: the machine names them only in the quick queue."""
+    own, others_first = probe.machine.reservations.starving, Cause("HigherPriorityFirst")
+    if own is None or own.owner.name != refusal.gang or not own.nodes or others_first in refusal.causes:
+        return refusal
+    reserved = own.cause
+    refusal = refusal if reserved in refusal.causes else refusal.followed_by(reserved)
+    return refusal.replacing(reserved, reserved, others_first)
+
+
+OF_CAPACITY: tuple[Step[probes.Probe], ...] = (
+    (ANY, _with_own_nodes),
+    ({Reason.QUOTA}, shortfalls.beside_quota),
+    (ANY, written_rules.of_selectors),
+    ({Reason.SEARCH_LIMIT}, shortfalls.with_later_stages),
+    (ANY, shortfalls.in_usable_domain),
+    ({Reason.DOMAIN}, shortfalls.beside_devices),
+    ({Reason.GPUS}, shortfalls.with_any_alternative),
+    ({Reason.SEARCH_LIMIT}, shortfalls.on_usable_nodes),
+    (SHORTAGES, relaxations.without_idle_rules),
+    (SHORTAGES, relaxations.by_node_rules),
+    ({Reason.CLOSED}, relaxations.by_spread),
+    (SHORTAGES, relaxations.by_unschedulable_nodes),
+    (SHORTAGES, shortfalls.with_other_resources),
+)
+
+OF_TOPOLOGY: tuple[Step[probes.Probe], ...] = (
+    (ANY, _with_own_nodes),
+    (ANY, shortfalls.in_usable_domain),
+    (ANY, written_rules.of_leaders),
+    ({Reason.SPREAD}, written_rules.of_spread_level),
+)
+
+OF_GROWTH: tuple[Step[growth.GrowthProbe], ...] = (
+    (ANY, growth.in_usable_domain),
+    ({Reason.QUOTA}, growth.beside_quota),
+    (SHORTAGES, growth.of_all_new_pods),
+    (SHORTAGES, growth.by_rules),
+    ({Reason.TOO_LARGE}, growth.of_too_many),
+    (SHORTAGES, written_rules.of_segment),
+    (BY_LEADERS, written_rules.of_leaders),
+)
+
+OF_REJECTION: tuple[Step[probes.Probe], ...] = (
+    (ANY, written_rules.of_selectors),
+    (ANY, written_rules.of_skew),
+    (BY_LEADERS, written_rules.of_leaders),
+)
+
+
+def diagnose(machine: decision_machine.Machine, refusal: Rejection) -> Rejection:
+    """Return a refusal with the reason and the causes that block its gang."""
+    entry = machine.queue.waiting.get(refusal.gang)
+    steps = OF_TOPOLOGY if refusal.reason in BY_LEADERS else OF_CAPACITY
+    if _lacks_disks(refusal):
+        steps, refusal = (
+            (),
+            replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else ""),
+        )
+    if entry is None:
+        return refusal
+    return _run(
+        probes.Probe(machine, entry.gang, entry), refusal, ((ANY, _of_holders), *steps, (ANY, written_rules.of_skew))
+    )
+
+
+def why(machine: decision_machine.Machine, name: str) -> Rejection | None:
+    """Return why a gang waits as of now, None when it does not wait."""
+    refusal = machine.why(name)
+    if refusal is None:
+        return None
+    if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.ends_soon:
+        refusal = serving.with_ending_pods(machine, machine.queue.waiting[name], refusal)  # else known only in a pass
+    return diagnose(machine, refusal)
+
+
+def of_effect(
+    machine: decision_machine.Machine, effect: effects.Effect, event: events.Event | None = None
+) -> effects.Effect:
+    """Return an effect with its refusal diagnosed; the `event` that it follows says which pods of a gang run."""
+    if not isinstance(effect, effects.Wait | effects.Reject):
+        return effect
+    gang, refusal = effect.gang, effect.rejection
+    if isinstance(effect, effects.Reject):
+        refusal = _run(probes.Probe(machine, gang), refusal, OF_REJECTION)
+    elif isinstance(event, events.GangChanged) and event.gang == gang and gang.name in machine.held:
+        refusal = _run(growth.GrowthProbe(machine, gang, stays=event.stays), refusal, OF_GROWTH)
+        refusal = diagnose(machine, refusal) if _lacks_disks(refusal) else refusal
+    else:
+        refusal = diagnose(machine, refusal)
+        # Others were preempted for it in the same decision: what it lacked is not known now.
+        if (
+            gang.name in machine.held
+            and shortfalls.in_usable_domain(probes.Probe(machine, gang), refusal) is not refusal
+        ):
+            refusal = replace(refusal, nearest="")
+    return replace(effect, rejection=refusal)
+
+
+def _lacks_disks(refusal: Rejection) -> bool:
+    """Return whether a spread stands for the free disks of nodes, which users know as a resource."""
+    return refusal.reason is Reason.SPREAD and refusal.comes_from(Source.LOCAL_DISKS)
+
+
+def _run(probe: P, refusal: Rejection, steps: Iterable[Step[P]]) -> Rejection:
+    for among, step in steps:
+        if refusal.reason in among:
+            refusal = step(probe, refusal)
+    return refusal

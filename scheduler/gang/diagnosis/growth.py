@@ -1,0 +1,123 @@
+"""Diagnoses the new pods of a running gang, which have to fit beside the others."""
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+
+import numpy as np
+
+from scheduler.gang import replacements
+from scheduler.gang.diagnosis import probes, relaxations, shortfalls
+from scheduler.model import gangs
+from scheduler.model.causes import Cause
+from scheduler.model.reasons import Reason, Rejection
+from scheduler.placement import alternatives, engine
+from scheduler.placement.feasibility import short_resources
+from scheduler.snapshot import snapshots, trees
+
+
+@dataclass
+class GrowthProbe(probes.Probe):
+    """A running gang that has changed; `stays` is as in `events.GangChanged`."""
+
+    stays: tuple[int, ...] = field(kw_only=True)
+
+    @cached_property
+    def running(self) -> replacements.Kept:
+        """Return the devices of the pods that stay, by rank."""
+        return self.machine.staying(self.gang, self.stays)
+
+    @cached_property
+    def asked(self) -> gangs.Gang:
+        """Return the gang without the domains that it may not use."""
+        return self.machine.asked(self.gang)
+
+    @cached_property
+    def free(self) -> snapshots.Snapshot:
+        """Return the capacity that the new pods may use, with that of the pods which are gone."""
+        grants = self.machine.held[self.gang.name].placement.grants
+        return self.machine.open_to(self.gang, [grant for old, grant in enumerate(grants) if old not in self.stays])
+
+    @cached_property
+    def new(self) -> gangs.Gang:
+        """Return the pods without devices as a gang without rules."""
+        counts = Counter(role.request for rank, role, _ in self.asked.ranks() if rank not in self.running)
+        roles = (gangs.Role(f"new-{turn}", counts[pod], replace(pod, caps=())) for turn, pod in enumerate(counts))
+        return gangs.Gang(self.gang.name, tuple(roles))
+
+    def fits(self, gang: gangs.Gang) -> bool:
+        """Return whether the new pods of a variant fit beside the running ones."""
+        answer = replacements.fill(self.free, gang, self.running, self.machine.scoring, self.machine.tiers)
+        return not isinstance(answer, Rejection)
+
+
+def in_usable_domain(probe: GrowthProbe, refusal: Rejection) -> Rejection:
+    """Name a nearest domain that has a node for the new pods: where none has capacity, the engine names the first.
+
+    For a segment, the usable domain with the most free GPUs is named instead, within the domain of the whole gang.
+    """
+    if not probe.running:
+        return shortfalls.in_usable_domain(probes.Probe(probe.machine, probe.gang), refusal)
+    tree, asked = probe.fleet.tree, probe.asked
+    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
+    roles = [role for rank, role, _ in asked.ranks() if rank not in probe.running]
+    ways = {way for role in roles for way in (role.request, *role.request.alternatives)}
+    if not named or not roles or tree.sums(probe.when_empty(*ways))[named]:
+        return refusal
+    role, top = roles[0], tree.level_index(asked.constraint.required) or 0
+    inside = short_resources.inside(probe.free, int(tree.ancestor[top][next(iter(probe.running.values())).node]))
+    fit = probe.when_empty(role.request)
+    held = tree.sums(fit * inside) * (tree.level == tree.level[named])
+    segment = role.segment if role.segment and role.segment.level == refusal.level else None
+    if any(each.request != role.request for each in roles) or not held.any() or not segment or role.constraint.required:
+        return replace(refusal, nearest="")  # the engine does not say which of the new pods it has refused
+    gpus = tree.sums(np.bitwise_count(probe.free.free_mask).astype(np.int64) * (fit > 0))
+    vertex = int(np.where(held > 0, gpus, -1).argmax())
+    there = probe.refuse(gangs.Gang(asked.name, (gangs.Role(role.name, segment.size, role.request),)), within=vertex)
+    if there.permanent or there.reason is Reason.SEARCH_LIMIT:
+        return replace(refusal, nearest="")
+    return replace(refusal.lacking_as(there), nearest=tree.names[vertex])
+
+
+def by_rules(probe: GrowthProbe, refusal: Rejection) -> Rejection:
+    """Report the rule instead of a shortage, be it about other pods or about the gang's own."""
+    ruled = relaxations.by_node_rules(probe, refusal)
+    return relaxations.by_own_pods(probe, refusal) if ruled is refusal and probe.running else ruled
+
+
+def of_all_new_pods(probe: GrowthProbe, refusal: Rejection) -> Rejection:
+    """Count what the new pods lack together: the engine counts for the first role, segment or pod."""
+    tree, asked = probe.fleet.tree, probe.asked
+    vertex = trees.vertices(tree).get(refusal.nearest)
+    if vertex is None or not 0 < len(probe.running) < asked.size - 1 or alternatives.exist(asked):
+        return refusal
+    if vertex and tree.level_index(asked.constraint.required) != tree.level[vertex]:
+        return refusal
+    lack = refusal.reason, refusal.nearest, refusal.resource
+    sums = filter(None, (probe.refuse(probe.new, within=vertex), probe.short(probe.new, vertex)))
+    missing = max((each.missing for each in sums if (each.reason, each.nearest, each.resource) == lack), default=0)
+    if missing <= refusal.missing:
+        return refusal
+    by_nodes = Counter(role.request.nodes.written for _, role, _ in probe.new.ranks())
+    different = (Cause.of("DifferentNodes", counts=tuple(by_nodes.items())),)  # the engine names those of the first pod
+    return replace(refusal, missing=missing, causes=different if len(by_nodes) > 1 else refusal.causes)
+
+
+def of_too_many(probe: GrowthProbe, refusal: Rejection) -> Rejection:
+    """Count what new pods lack now that the fleet could not hold all at once: they join as capacity becomes free."""
+    if not probe.running:
+        return refusal
+    if never := probe.machine.never(probe.gang):
+        return never
+    new = probe.new
+    too_large = any(probe.machine.never(replace(new, roles=(replace(role, count=1),))) for role in new.roles)
+    summed = None if too_large else probe.short(new)
+    return replace(summed, causes=(Cause("NeverAtOnce"), *refusal.causes)).of(new) if summed else refusal
+
+
+def beside_quota(probe: GrowthProbe, refusal: Rejection) -> Rejection:
+    """Add to a lack of quota the pods that no node could hold: the quota is checked first."""
+    never = engine.never(replace(probe.gang, min_member=0), probe.machine.scoring)
+    if never is None or never.reason is not Reason.POD_TOO_LARGE:
+        return refusal
+    return refusal.followed_by(Cause.of("QuotaAndSize", causes=never.causes))

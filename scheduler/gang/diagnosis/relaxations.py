@@ -1,0 +1,145 @@
+"""Finds the rule that blocks a gang by dropping constraints, one source after the other, until the gang fits.
+
+The engine counts only the nodes that a gang may use, so it reports a shortage where a rule keeps the gang off free GPUs.
+"""
+
+import itertools
+from collections.abc import Callable
+from dataclasses import replace
+
+from scheduler.gang.constraints import excluded_domains
+from scheduler.gang.diagnosis import probes
+from scheduler.model import causes, gangs, node_admission, reasons, requests
+from scheduler.model.causes import Cause, Source
+from scheduler.model.reasons import Reason, Rejection
+from scheduler.placement import alternatives
+from scheduler.placement.feasibility import refusals, unsuited_nodes
+from scheduler.snapshot import admissions
+
+Drop = Callable[[gangs.Gang], gangs.Gang]
+"""Returns a gang without the constraints of one source."""
+
+
+def blocking(gang: gangs.Gang, fits: Callable[[gangs.Gang], bool], *drops: Drop) -> Drop | None:
+    """Apply drops one on top of the other, and return the first after which a gang fits; None if all do not suffice.
+
+    The widest variant is tried first: most gangs do lack capacity, and that costs one search then.
+    """
+    _, *variants = itertools.accumulate(drops, lambda before, drop: drop(before), initial=gang)
+    if variants[-1] == gang or not fits(variants[-1]):
+        return None
+    changed = ((drop, each) for drop, each in zip(drops, variants, strict=True) if each != gang)
+    return next(drop for drop, each in changed if each == variants[-1] or fits(each))
+
+
+def by_node_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Report the rule instead of a shortage if the gang would fit on nodes that it may not use.
+
+    A spread is the reason only if the gang would fit without it, and still be beside its volumes and the pods it needs.
+    """
+    asked = (each for role in probe.gang.roles for each in (role.request, *role.request.alternatives))
+    own = {name for each in asked for name in each.nodes.closed}  # such as GPUs that its claims don't select
+
+    def without_excluded_domains(gang: gangs.Gang) -> gangs.Gang:
+        return gangs.with_nodes(
+            gang, lambda nodes: replace(nodes, closed=tuple(filter(own.__contains__, nodes.closed)))
+        )
+
+    found = blocking(probe.asked, probe.fits, without_excluded_domains, lambda gang: gangs.with_nodes(gang, _unruled))
+    if found is None:
+        return refusal
+    return _elsewhere(refusal, _excluding(probe) if found is without_excluded_domains else Reason.CLOSED)
+
+
+def by_own_pods(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Report the rule instead of a shortage if only the gang's running pods keep a new one off nodes with capacity."""
+    if not blocking(probe.asked, probe.fits, _without_caps):
+        return refusal
+    spread = any(rule.skew and not rule.soft for rule in probe.asked.balances)
+    return _elsewhere(refusal, Reason.SPREAD if spread else Reason.CLOSED)
+
+
+def by_spread(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Report a topology spread instead of excluded nodes if the gang would start without it."""
+
+    def fits(gang: gangs.Gang) -> bool:
+        assert probe.entry is not None
+        return probe.fits(probe.machine.asked_whole(replace(probe.entry, gang=gang)))
+
+    return replace(refusal, reason=Reason.SPREAD) if blocking(probe.gang, fits, _without_spread) else refusal
+
+
+def by_unschedulable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Report taints or unschedulable nodes if the other nodes could not hold the gang even when idle.
+
+    Where they could, the gang waits for capacity: tainted nodes are mostly those of other people.
+    """
+    gang = probe.gang
+    if alternatives.exist(gang) or (probe.machine.idle_for(gang) is None and not admissions.tainted(probe.fleet)):
+        return refusal
+
+    def may_fit(variant: gangs.Gang) -> bool:
+        answer = probe.refuse(variant, probe.idle)
+        return answer.permanent or answer.reason is Reason.SEARCH_LIMIT
+
+    tolerating = replace(gang, roles=tuple(map(_with_taints_only, gang.roles)))
+    if may_fit(tolerating):
+        return refusal
+    reason = Reason.TAINTS if blocking(tolerating, may_fit, refusals.lasting) else Reason.CLOSED
+    return replace(refusal, reason=reason).preceded_by(causes.TOO_FEW_NODES)
+
+
+def without_idle_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Leave out the rules that exclude only domains which the gang could not use anyway."""
+    if not probe.gang.balances:
+        return refusal
+    fleet, asked = probe.fleet, probe.asked
+    full = (vertex for vertex, _ in excluded_domains.excess(asked, probe.machine.held, fleet, soft=False))
+    if admissions.may_use(fleet, asked, full):
+        return refusal
+    return refusal.without(
+        *unsuited_nodes.balances(fleet.tree, asked, probe.machine.scoring.demand(asked.roles[0].request))
+    )
+
+
+def _elsewhere(refusal: Rejection, reason: reasons.Reason) -> Rejection:
+    cause = Cause.of("CapacityElsewhere", missing=refusal.missing, unit=refusal.resource)
+    return replace(refusal, reason=reason, nearest="").preceded_by(cause)
+
+
+def _excluding(probe: probes.Probe) -> reasons.Reason:
+    """Return the reason for a gang that fits only in domains from which the machine excludes it."""
+    for rule in (rule for rule in probe.asked.balances if rule.skew or rule.source is Source.LOCAL_DISKS):
+        if any(excluded_domains.overfull(replace(probe.asked, balances=(rule,)), probe.machine.held, probe.fleet)):
+            return Reason.SPREAD if rule.skew else Reason.RESOURCE
+    return Reason.CLOSED
+
+
+def _unruled(nodes: node_admission.Admission) -> node_admission.Admission:
+    """Drop what other pods and volumes require. A node without the devices of another driver has no capacity either way."""
+    selector = (
+        each for each in nodes.selector if each.source is Source.OTHER_DEVICES or not (each.passing or each.volume)
+    )
+    terms = tuple(tuple(each for each in term if not (each.passing or each.volume)) for term in nodes.terms)
+    anywhere = any(before and not term for before, term in zip(nodes.terms, terms, strict=True))
+    return replace(nodes, selector=tuple(selector), terms=() if anywhere else terms)
+
+
+def _without_spread(gang: gangs.Gang) -> gangs.Gang:
+    unspread = gangs.with_nodes(gang, lambda nodes: nodes.without_source(Source.TOPOLOGY_SPREAD))
+    return replace(unspread, balances=tuple(rule for rule in gang.balances if not rule.skew))
+
+
+def _without_caps(gang: gangs.Gang) -> gangs.Gang:
+    def uncapped(request: requests.PodRequest) -> requests.PodRequest:
+        return replace(request, caps=(), alternatives=tuple(map(uncapped, request.alternatives)))
+
+    return replace(
+        gang, roles=tuple(replace(role, request=uncapped(role.request)) for role in gang.roles), roles_apart=()
+    )
+
+
+def _with_taints_only(role: gangs.Role) -> gangs.Role:
+    """Drop all that comes and goes, but for taints."""
+    own = role.request.nodes.tolerations
+    return replace(role, request=role.request.with_nodes(lambda nodes: replace(nodes.lasting, tolerations=own)))

@@ -1,0 +1,106 @@
+"""Counts again what a gang lacks. The engine stops at the first role, resource or domain that fails."""
+
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.gang.diagnosis import probes
+from scheduler.model import causes, requests
+from scheduler.model.causes import Cause
+from scheduler.model.reasons import Reason, Rejection
+from scheduler.placement import alternatives
+from scheduler.placement.feasibility import node_capacity, short_resources
+from scheduler.snapshot import trees
+
+LATER_STAGES = Cause("LaterStages")
+
+
+def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Name a nearest domain that has a node for the gang: where none has capacity, the engine names the first."""
+    tree = probe.fleet.tree
+    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
+    if not named:
+        return refusal
+    held = tree.sums(probe.when_empty(*(role.request for role in probe.asked.roles))) * (
+        tree.level == tree.level[named]
+    )
+    if held[named] or not held.any():
+        return refusal
+    return refusal.lacking_as(probe.refuse(probe.asked, within=int(held.argmax())))
+
+
+def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Sum the gang's pods with those that follow them: the engine sums no role with followers."""
+    if not any(role.followers for role in probe.gang.roles):
+        return refusal
+    summed = probe.refuse(
+        replace(probe.asked, roles=tuple(replace(role, followers=None) for role in probe.asked.roles))
+    )
+    if summed.permanent or summed.reason is Reason.SEARCH_LIMIT:
+        return refusal
+    return _proven(refusal, summed.preceded_by(LATER_STAGES))
+
+
+def on_usable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Sum the roles over the nodes that they may use: the engine sums over all."""
+    summed = probe.short(probe.asked)
+    if summed is None and alternatives.exist(probe.asked):
+        summed = probe.short(next(alternatives.alike(probe.asked)).gang)
+        summed = summed and summed.preceded_by(Cause("FirstAlternatives"))
+    if summed is None:
+        return refusal
+    later = any(role.followers for role in probe.gang.roles)
+    return _proven(refusal, summed.preceded_by(LATER_STAGES) if later else summed).of(probe.gang)
+
+
+def with_any_alternative(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Count the GPUs that a gang lacks whichever alternatives its pods get: the engine counts for one combination."""
+    summed = probe.short(probe.asked) if probe.gang.size > 1 and alternatives.exist(probe.gang) else None
+    alike = summed and (summed.reason, summed.level) == (refusal.reason, refusal.level)
+    return refusal.lacking_as(summed) if summed and alike else refusal
+
+
+def beside_devices(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Add what the nearest domain lacks, if that is not devices: everybody looks at those."""
+    tree, asked = probe.fleet.tree, probe.asked
+    nearest = trees.vertices(tree).get(refusal.nearest)
+    if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.exist(asked):
+        return refusal
+    part = slice(int(tree.first_node[nearest]), int(tree.last_node[nearest]))
+    devices, *others = node_capacity.limits(probe.free, probe.machine.scoring.demand(asked.roles[0].request))
+    pods = devices.pods[part]
+    short = tuple(each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.minimum <= pods.sum())
+    return refusal.preceded_by(Cause.of("BesideDevices", units=short)) if short else refusal
+
+
+def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Add the other resources whose lack alone keeps pods off enough nodes: the engine names one."""
+    asked, of_gpus = probe.asked, short_resources.DEVICES
+    if alternatives.exist(asked) or refusal.level:
+        return refusal
+    named = (refusal.resource, *(unit for cause in refusal.causes for unit in cause.fact("units", ())))
+    units = dict.fromkeys(
+        requests.canonical(limit.unit)
+        for role in asked.roles
+        for limit in short_resources.decisive(
+            probe.free, probe.machine.scoring.demand(role.request), min(role.count, asked.minimum)
+        )
+        if not (limit.reason in of_gpus and refusal.reason in of_gpus)
+    )
+    others = tuple(unit for unit in units if unit not in map(requests.canonical, named))
+    return refusal.followed_by(Cause.of("OtherResources", units=others)) if others else refusal
+
+
+def beside_quota(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Add to a lack of quota that too few nodes are open to the gang as well. Its quota then goes to later gangs."""
+    if refusal.permanent or alternatives.exist(probe.asked):
+        return refusal
+    answer = probe.refuse(probe.asked, probe.idle)
+    if answer.reason is Reason.SEARCH_LIMIT:
+        return refusal
+    return refusal.without(causes.QUOTA_RESERVED).followed_by(Cause("QuotaAndNodes"), *answer.causes)
+
+
+def _proven(refusal: Rejection, proof: Rejection) -> Rejection:
+    """Return a proof in place of a search that was given up, with what else was known."""
+    return replace(proof, causes=refusal.replacing(causes.UNPROVEN, *proof.causes).causes)

@@ -1,0 +1,77 @@
+"""Restates a refusal by the rules that the user wrote: the engine is given others that stand for them."""
+
+from dataclasses import replace
+
+from scheduler.gang.constraints import spread_placement
+from scheduler.gang.diagnosis import probes
+from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
+from scheduler.model.reasons import Reason, Rejection
+from scheduler.snapshot import admissions
+
+
+def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Report selectors or taints where pods may use no node of their assigned domain, however empty it is."""
+    gang, fleet = probe.gang, probe.fleet
+    if refusal.reason is Reason.NO_SUCH_NODE and any(role.request.nodes.terms == ((),) for role in gang.roles):
+        return replace(refusal, causes=(Cause("EmptyTerm"),))
+    if refusal.reason not in reasons.SHORTAGES | {Reason.DOMAIN, Reason.TOO_LARGE} or gang.minimum < gang.size:
+        return refusal
+    for role in gang.roles:
+        for name in filter(None, [place.domain for place in role.places] or [gang.within]):
+            there, own = admissions.rows_of(fleet, name), admissions.admitted(fleet, role.request.nodes)
+            if there is not None and own.lasting.any() and not own.lasting[there].any():
+                tainted = bool(own.selected[there].any())
+                cause = Cause.of("NoNodeInDomain", role=role.name, domain=name, tainted=tainted)
+                reason = Reason.TAINTS if tainted else Reason.NO_SUCH_NODE
+                return replace(refusal, reason=reason, nearest="", causes=(cause,), confined=True)
+    return refusal
+
+
+def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Report leaders with their followers as lacking domains: nobody wrote their segments or their spread."""
+    gang, named = probe.gang, refusal.fact("Role", "role")
+    role = next((role for role in gang.roles if len(gang.roles) == 1 or role.name == named), None)
+    if role is None or role.followers is None or not role.followers.level:
+        return refusal
+    level, size = role.followers.level, role.followers.count + 1
+    if refusal.reason is Reason.SPREAD and (role.count == 1 or any(cap[0] != level for cap in role.request.caps)):
+        return refusal  # the pods have a rule of their own
+    refusal = replace(refusal, reason=Reason.DOMAIN).preceded_by(
+        Cause.of("Leaders", count=role.count, level=level, size=size)
+    )
+    if gang.size > 1 or gang.within or role.places or role.request.alternatives:
+        return refusal
+    [asked] = probe.machine.asked(gang).roles
+    group = gangs.Role(role.name, size, replace(asked.request, caps=()))
+    whole = gangs.Gang(gang.name, (group,), constraint=gangs.TopologyConstraint(level))
+    own = probe.refuse(whole, probe.machine.open_to(gang))
+    if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
+        return refusal
+    return replace(refusal.lacking_as(own), level=level)
+
+
+def of_spread_level(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Don't suggest that a gang has to fit into one of the domains over which it is spread."""
+    if refusal.nearest or refusal.level in ("", probe.gang.constraint.required):
+        return refusal
+    return replace(refusal, level="").preceded_by(Cause.of("AtLevel", level=refusal.level))
+
+
+def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Don't suggest that a whole gang has to fit into the domain that only a segment needs."""
+    gang, level = probe.gang, refusal.level
+    segments = (role.segment for role in gang.roles if role.segment and role.segment.size < gang.size)
+    sizes = {segment.size for segment in segments if segment.level == level}
+    if len(sizes) != 1 or level in ("", gang.constraint.required):
+        return refusal
+    return refusal.preceded_by(Cause.of("Segment", size=min(sizes), level=level))
+
+
+def of_skew(probe: probes.Probe, refusal: Rejection) -> Rejection:
+    """Give no number of pods where a topology spread binds: the engine counts equal parts, not the skew."""
+    gang = probe.gang
+    rule = next((rule for rule in gang.balances if rule.skew and not (rule.soft or rule.most)), None)
+    if rule is None or refusal.resource != "pods" or gang.size < 2:
+        return refusal
+    return replace(refusal, nearest="", causes=refusal.causes or spread_placement.refusal(gang, rule, gang.size).causes)
