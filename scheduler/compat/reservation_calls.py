@@ -161,7 +161,7 @@ def drain(
 
 def first_due(state: State, now: float) -> queues.Waiting | None:
     """Return the first gang that is past its deadline and lacks capacity."""
-    late = state.in_turn(state.queue.due(now))
+    late = state.in_turn(state.queue.past_deadline(now))
     return next((entry for entry in late if reserved_nodes.lacks_capacity(state, entry)), None)
 
 

@@ -226,7 +226,7 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
     """Place a gang as the last of its equals in the queue; one that `starts` takes its devices."""
-    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.due(gang, machine.now))
+    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
     machine.preemptor = ""
     decision = machine.never(gang) or machine.place(entry)
     if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.assume_preemption(gang):

@@ -1,7 +1,7 @@
 """How many more gangs of a kind could start: now, after which others end, or never.
 
 They are counted by submitting them to a copy of the machine. So whatever holds gangs back counts as it would for them:
-quotas, the queue, nodes that are kept for others, domains that they may not share.
+quotas, the queue, nodes that are reserved for others, domains that they may not share.
 """
 
 import bisect
@@ -29,7 +29,7 @@ Start = tuple[float, Sequence[int]]
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What there is room for.
+    """What there is capacity for.
 
     Attributes
     ----------
@@ -63,7 +63,7 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Cap
     if known == most:
         return Capacity(most)
     if copies is not None and not (machine.ledger.quotas or machine.config.offers or gang.replica):
-        answer = _by_room(machine, gang, copies)
+        answer = _by_counts(machine, gang, copies)
         if answer is not None:
             return answer
     counted, trial = (known and _together(machine, gang, known)) or _submitted(machine, gang, most)
@@ -83,7 +83,7 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Cap
 def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], most: int) -> int:
     """Return how many copies of each of some gangs may run beside each other, up to `most`, where nothing else runs.
 
-    The fleet and the quotas provably can't hold one more; gangs that are bound by other rules than counts may need more room.
+    The fleet and the quotas provably can't hold one more; gangs that are bound by other rules than counts may need more capacity.
     """
 
     def exceeds(number: int) -> bool:
@@ -107,8 +107,8 @@ def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
     return gangs.Gang(first.name, roles)
 
 
-def _by_room(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.Copies) -> Capacity | None:
-    """Return the answer where so many start now and one more only lacks room; None where others may come between.
+def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.Copies) -> Capacity | None:
+    """Return the answer where so many start now and one more only lacks capacity; None where others may come between.
 
     No gang is placed for it: how much is left does not depend on where these go, except with partitions.
     """
@@ -192,7 +192,7 @@ def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gan
         trial.handle(events.GangSubmitted(copied), machine.now)
         if copied.name not in trial.held:
             return False
-    return all(copied.name in trial.held for copied in copies)  # a more important one may have taken another's place
+    return all(copied.name in trial.held for copied in copies)  # a higher-priority one may have taken another's place
 
 
 def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:

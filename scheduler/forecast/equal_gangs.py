@@ -35,9 +35,9 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int
 
 
 def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> int | None:
-    """Return how many of the gangs that have room start, up to `most`: all that the tenant's quota allows.
+    """Return how many of the gangs that fit start, up to `most`: all that the tenant's quota allows.
 
-    None where some of them would borrow and nodes are kept, since these may be kept from those alone.
+    None where some of them would borrow and nodes are reserved, since the reservation may exclude only those.
     """
     number = min(most, certain.number)
     if not machine.ledger.quotas:
@@ -48,7 +48,7 @@ def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> 
 
 
 def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None":
-    """Return the gangs like one that have room; None where counts do not tell.
+    """Return the gangs like one that fit; None where counts do not tell.
 
     Parameters
     ----------
@@ -61,13 +61,13 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
-    due, lasts_s = machine.now, 0
+    deadline, lasts_s = machine.now, 0
     if config.mode == "quick":
-        due, lasts_s = deadlines.due(machine.now, gang, expected_s, config), deadlines.step_s(expected_s)
-    key = -gang.priority, due if config.mode == "quick" else 0.0, sys.maxsize
+        deadline, lasts_s = deadlines.deadline(machine.now, gang, expected_s, config), deadlines.step_s(expected_s)
+    key = -gang.priority, deadline if config.mode == "quick" else 0.0, sys.maxsize
     starving = machine.reservations.starving
     ahead = starving is not None and machine.standing(gang, key) < starving.key
-    if ahead or (config.mode == "quick" and due <= machine.now):
+    if ahead or (config.mode == "quick" and deadline <= machine.now):
         return None
     asked, refused = machine.asked(gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
     return _copies(machine, asked, none=refused is not None and refused.closed(machine.snapshot.free_gpus))
@@ -95,7 +95,7 @@ class Copies:
     free : Snapshot
         What is free before they start.
     held : Capacity
-        How many such pods there is room for then.
+        How many such pods there is capacity for then.
     pods : ndarray of int64, shape (N,)
     """
 
@@ -107,7 +107,7 @@ class Copies:
     pods: NDArray[np.int64]
 
     def left(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
-        """Return how many more pods have room beside them when more is free."""
+        """Return how many more pods fit beside them when more is free."""
         counts = node_capacity.pods_that_fit(later, self.scoring.demand(self.asked.roles[0].request))
         return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.held.bounds)
 
@@ -119,7 +119,7 @@ class Copies:
 
 
 def _copies(machine: decision_machine.Machine, asked: gangs.Gang, none: bool) -> Copies:
-    """Return as many gangs like one as there is room for, or none of them."""
+    """Return as many gangs like one as there is capacity for, or none of them."""
     [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.open_to(asked)
     held = capacity(free, asked, machine.scoring)
     domain = tree.ancestor[held.bounds.required]
@@ -146,7 +146,7 @@ def is_plain(gang: gangs.Gang) -> bool:
 
 
 def _rests(machine: decision_machine.Machine) -> bool:
-    """Return whether another pass over the queue would change nothing, and would not make room."""
+    """Return whether another pass over the queue would change nothing, and would not free capacity."""
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return False

@@ -1,6 +1,6 @@
 """What will become of the gangs that wait: the machine itself decides on, as if every gang ended when it is expected to.
 
-The copy is driven like any machine, so that quotas, the order of the queue, kept nodes and topology count as they will.
+The copy is driven like any machine, so that quotas, the order of the queue, reserved nodes and topology count as they will.
 """
 
 import heapq
@@ -52,7 +52,7 @@ class Future:
 
     def __post_init__(self) -> None:
         self.now = self.machine.now
-        for holding in self.machine.held.due(math.inf):
+        for holding in self.machine.held.expired(math.inf):
             self.machine.held.confirm(holding.gang.name)  # else what is being written now would be taken back
         if self.running is None:
             for holding in self.machine.held:

@@ -1,4 +1,4 @@
-"""When there is room for one more gang of equal pods that lacks nothing else, and whose devices it gets then.
+"""When there is capacity for one more gang of equal pods that lacks nothing else, and whose devices it gets then.
 
 Gangs are taken to leave when they are expected to end. Nothing is placed as long as counts tell.
 """
@@ -19,12 +19,12 @@ COUNTED = 128
 """Gangs that end first, and whose GPUs are counted before the engine is asked."""
 
 FURTHER = 8
-"""So many times more gangs are looked at, until there is room, where these GPUs were not enough."""
+"""So many times more gangs are looked at, until there is capacity, where these GPUs were not enough."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Room:
-    """The first moment with room for one more gang beside its copies, if nothing else starts.
+    """The first moment with capacity for one more gang beside its copies, if nothing else starts.
 
     Attributes
     ----------
@@ -47,7 +47,7 @@ class Room:
 
 
 def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room | None:
-    """Return when one more gang has room, None for never."""
+    """Return when one more gang fits, None for never."""
     held, asked, scoring = list(machine.held), copies.asked, machine.scoring
     if not held:
         return None
@@ -56,7 +56,7 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room 
     order = expected_ends.first(ends, COUNTED)
     leaving = (held[row].placement.grants for row in order)
     least = leavers.least(copies.free, scoring.demand(role.request), copies.held, role.count, leaving)
-    soon = order[:least]  # with fewer gone there is no room
+    soon = order[:least]  # with fewer gone there is no capacity
     later = copies.free.copy()
     bulk.release_all(later, [grant for row in soon for grant in held[row].placement.grants])
     pods = copies.left(later)
@@ -76,30 +76,30 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room 
 
 
 def is_contested(machine: decision_machine.Machine, room: Room) -> bool:
-    """Return whether a gang that waits could start by then too, or have nodes kept for it."""
+    """Return whether a gang that waits could start by then too, or have nodes reserved for it."""
     config, waiting = machine.config, machine.queue.waiting.values()
     if config.mode == "quick":
-        due = any(entry.key[1] <= room.time for entry in waiting)
+        starving = any(entry.key[1] <= room.time for entry in waiting)
     else:
-        due = bool(config.patience_s) and any(room.time - entry.since >= config.patience_s for entry in waiting)
+        starving = bool(config.patience_s) and any(room.time - entry.since >= config.patience_s for entry in waiting)
     able = {id(entry.shape): entry.gang for entry in waiting if entry.shape.whole_gpus <= room.free.free_gpus}
-    if due or not able:
-        return due
+    if starving or not able:
+        return starving
     left = room.left()
     return any(_could_start(machine, left, gang) for gang in able.values())
 
 
 def _could_start(machine: decision_machine.Machine, free: snapshots.Snapshot, gang: gangs.Gang) -> bool:
-    """Return whether a gang that waits may find room; taken for granted where more is open to it than to others."""
+    """Return whether a gang that waits may fit; taken for granted where more is open to it than to others."""
     if machine.open_to(gang) is not machine.snapshot:
         return True
     return engine.fits(free, machine.asked(gang), machine.scoring, machine.tiers)
 
 
 def users(machine: decision_machine.Machine, room: Room) -> tuple[str, ...]:
-    """Return the gangs that run now on the nodes which one more gang gets when it has room.
+    """Return the gangs that run now on the nodes which one more gang gets when it fits.
 
-    The policy is only asked where its choice matters: where there is room enough without the nodes of one of them.
+    The policy is only asked where its choice matters: where there is enough capacity without the nodes of one of them.
     """
     tree, [role], pods = room.free.topology.tree, room.copies.asked.roles, room.held.pods
     able = np.flatnonzero((room.held.whole >= role.count) & (tree.level == room.held.bounds.required))

@@ -46,7 +46,7 @@ def shadow(
 
     Notes
     -----
-    Gangs are released in the order of their ends until the head fits: a bisection, since more room never hurts a fit.
+    Gangs are released in the order of their ends until the head fits: a bisection, since more capacity never hurts a fit.
     """
     ends = sorted((end for end in running if end[0] < math.inf), key=lambda end: end[0])
     low, high = 0, len(ends)

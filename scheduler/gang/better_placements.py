@@ -1,8 +1,8 @@
 """Patience: whether a gang had better wait for a place where it runs faster than on what is free now.
 
-It waits at most for as long as the slow place would make it run longer, and only while it is not due. And it waits only where
-such a place should get free by then: as far as run times tell, the gangs that have to end for it will have ended. Where
-nothing tells how long a gang runs, it starts at once.
+It waits at most for as long as the slow place would make it run longer, and only until its starvation deadline. And it waits
+only where such a place should get free by then: as far as run times tell, the gangs that have to end for it will have ended.
+Where nothing tells how long a gang runs, it starts at once.
 """
 
 from dataclasses import dataclass
@@ -56,8 +56,8 @@ def wait_for(
     expected_s = state.runs.expected_s(gang)
     if expected_s is None:
         return None
-    due = deadlines.due(entry.since, gang, expected_s, config)
-    until = min(due, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
+    deadline = deadlines.deadline(entry.since, gang, expected_s, config)
+    until = min(deadline, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
     if until <= state.now:
         return None
     best = _bandwidth_at(state, entry, until)
@@ -73,11 +73,11 @@ def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
 
 def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> int:
     """Return the bandwidth that a gang would have once all have ended that are expected to end by a time."""
-    room = state.open_to(entry.gang).copy()
+    free = state.open_to(entry.gang).copy()
     soon = (holding for holding in state.held if state.expected_end(holding) <= time)
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
-    bulk.release_all(room, [grant for holding in ended.values() for grant in holding.placement.grants])
+    bulk.release_all(free, [grant for holding in ended.values() for grant in holding.placement.grants])
     # The engine alone knows nothing of local disks, spreads and roles that keep apart.
     staying = (holding for holding in state.held if holding.gang.name not in ended)
-    answer = separate_roles.place(state.search.on(room), state.asked(entry.gang, entry.key, gone=ended), staying)
+    answer = separate_roles.place(state.search.on(free), state.asked(entry.gang, entry.key, gone=ended), staying)
     return answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0

@@ -1,4 +1,4 @@
-"""Room for a gang that does not fit: which gangs could go, which could move, and what that comes to as a plan."""
+"""Capacity for a gang that does not fit: which gangs could go, which could move, and what that comes to as a plan."""
 
 import math
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -23,7 +23,7 @@ OFFER_TRIALS = 60
 """The same in one search for victims that are only named: the loop that answers kube-scheduler stands still meanwhile."""
 
 IMPORTANT = 1 << 20
-"""What the most important victims lose counts so many times: less important ones leave in their place where they can."""
+"""What the most important victims lose counts so many times: lower-priority ones leave in their place where they can."""
 
 BUDGET_TRIES = 3
 """Other victims that are looked for where the first ones break a budget together."""
@@ -90,7 +90,7 @@ class Holders:
         Up to when the work counts that a gang loses.
     shared : SharedBudgets
     held_back : Gang or None
-        The gang for which room is looked for, if its tenant's quota is used up: less important ones of the tenant leave.
+        The gang for which capacity is looked for, if its tenant's quota is used up: lower-priority ones of the tenant leave.
     """
 
     held: holdings.Holdings
@@ -138,7 +138,7 @@ class Holders:
 
         They give up nothing for a gang whose places depend on which pods stay.
         """
-        if gang.balances or gang.roles_apart or gang.label_rules:
+        if gang.has_pod_rules:
             return {}
         partly = (holding.gang for holding in self.held if holding.gang.protected_pods and not holding.hangs)
         able = (self.elastic(self.running(replace(other, preemptible=True))) for other in partly)
@@ -172,8 +172,8 @@ def victim_sets(
     Parameters
     ----------
     widely : bool
-        The last set has all gangs of the tenants that borrow, and the less important ones of the gang's own: the newest may
-        not be where room is needed. Victims of this set have to pass `is_fair`.
+        The last set has all gangs of the tenants that borrow, and the lower-priority ones of the gang's own: the newest may
+        not be where capacity is needed. Victims of this set have to pass `is_fair`.
     shrink : bool
         The sets also have `Holders.unprotected`: such victims have only some grants of their gang, which has to stay.
     """
@@ -277,8 +277,8 @@ def _least_important(
     while low < high:
         middle = (low + high) // 2
         leaving = [known[name] for name in known if priority[name] <= steps[middle]]
-        room = victim_search.without(search.snapshot, leaving)
-        suffice = victim_search.quota(leaving) >= quota and engine.fits(room, gang, search.score, search.tiers)
+        free = victim_search.without(search.snapshot, leaving)
+        suffice = victim_search.quota(leaving) >= quota and engine.fits(free, gang, search.score, search.tiers)
         low, high = (low, middle) if suffice else (middle + 1, high)
 
     def choose(protected: Collection[str]) -> preemption.Preemption | reasons.Rejection:
@@ -328,12 +328,12 @@ def lessened(
     weaker: Sequence[victim_search.Running],
     holders: Holders,
 ) -> preemption.Preemption:
-    """Return a plan in which elastic gangs give up only pods above their minimum, where that makes enough room.
+    """Return a plan in which elastic gangs give up only pods above their minimum, where that frees enough capacity.
 
     Beside the victims those are asked that are no more important than these, and that no disruption budget protects. Nobody
     is for a gang whose places depend on which pods stay.
     """
-    if not plan.victims or gang.balances or gang.roles_apart or gang.label_rules:
+    if not plan.victims or gang.has_pod_rules:
         return plan
     priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
     chosen = [victim.gang.name for victim in plan.victims]
@@ -356,7 +356,7 @@ def borrowing(
 
     They were chosen so that the gang may take back what is its tenant's own. They would start again at once, on the same devices.
     """
-    if holders.held_back is None or gang.balances or gang.roles_apart or gang.label_rules:
+    if holders.held_back is None or gang.has_pod_rules:
         return plan
     ledger, victims = holders.ledger.copy(), list(plan.victims)
     held = {victim.gang.name: holders.held[victim.gang.name] for victim in victims}
@@ -412,7 +412,7 @@ def is_uneven(
     search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, holders: Holders
 ) -> bool:
     """Return whether a plan breaks a rule between the pods of a gang, or between them and those that stay."""
-    if isinstance(plan, reasons.Rejection) or not (gang.balances or gang.roles_apart or gang.label_rules):
+    if isinstance(plan, reasons.Rejection) or not gang.has_pod_rules:
         return False
     return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, holders))
 
@@ -425,12 +425,12 @@ def preempt_evenly(
     trials: int = victim_search.NO_LIMIT,
 ) -> preemption.Preemption | reasons.Rejection:
     """Return who leaves for a gang that has to be even: those on the nodes that it would have if all had left."""
-    room = search.snapshot
-    answer = separate_roles.place(search.on(victim_search.without(room, weaker)), gang, _staying(weaker, holders))
+    free = search.snapshot
+    answer = separate_roles.place(search.on(victim_search.without(free, weaker)), gang, _staying(weaker, holders))
     if isinstance(answer, reasons.Rejection):
         return answer
-    bound = spread_placement.bound_to(room.topology, gang, answer)
-    plan = preemption.preempt(room, bound, search.score, weaker, search.tiers, trials)
+    bound = spread_placement.bound_to(free.topology, gang, answer)
+    plan = preemption.preempt(free, bound, search.score, weaker, search.tiers, trials)
     plan = preemption.with_quota(search, bound, weaker, plan, holders.lacking(weaker))
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, holders) else plan
 
@@ -496,7 +496,7 @@ def find_offer(
     asked: blocking_gangs.Asked | None = None,
     shrink: bool = False,
 ) -> Offer | None:
-    """Return what would make room for a gang in one way, None if nothing would.
+    """Return what would free capacity for a gang in one way, None if nothing would.
 
     Parameters
     ----------

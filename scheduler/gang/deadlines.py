@@ -1,8 +1,8 @@
-"""When a gang is due in a queue of mode ``quick``: those that end soon go first, and nobody is overtaken for ever.
+"""Starvation deadlines in a queue of mode ``quick``: gangs that end soon go first, and none is overtaken for ever.
 
-A gang is due some time after its submission, the later the longer it is expected to run. The queue is in the order of these
-times, so that whoever comes later than a gang was due never goes before it. Large gangs are due earlier than small ones
-that run as long, since they have to wait longer for room once it is their turn: by the fourth root of their GPUs no size
+The deadline is some time after the submission, the later the longer it is expected to run. The queue is in the order of these
+times, so that no gang that arrives after a deadline goes before its gang. Large gangs have earlier ones than small ones
+that run as long, since they have to wait longer for capacity once it is their turn: by the fourth root of their GPUs no size
 waits longer than where everybody may overtake, on public traces and with predictions that are wrong by up to ten times.
 By the square root all gangs together wait 8 % longer, and gangs of over 16 GPUs 12 % shorter.
 """
@@ -24,9 +24,9 @@ class Bounds:
     Attributes
     ----------
     stretch : float
-        A gang of one GPU is due after so many times its expected run time.
+        The deadline of a gang of one GPU, in multiples of its expected run time.
     longest_s : float
-        After so long every gang is due.
+        The latest deadline of any gang.
     """
 
     stretch: float
@@ -34,7 +34,7 @@ class Bounds:
 
 
 BOUNDS = Bounds(8.0, 168 * 3600.0)
-"""Found on public traces at loads from 70 to 95 %. With four days instead of a week most of a long queue is due after a busy
+"""Found on public traces at loads from 70 to 95 %. With four days instead of a week most of a long queue is late after a busy
 week, and nobody who ends soon goes first any more: gangs of 8 GPUs then wait longer than where all may overtake.
 """
 
@@ -44,13 +44,13 @@ def left_s(expected_s: float | None, ran_s: float) -> float:
     return max(1.0, UNKNOWN_S if expected_s is None else expected_s - ran_s)
 
 
-def due(
+def deadline(
     submitted: float,
     gang: gangs.Gang,
     expected_s: float | None,
     config: queue_config.QueueConfig = queue_config.QueueConfig(),
 ) -> float:
-    """Return when a gang is due that was submitted at a time."""
+    """Return the starvation deadline of a gang that was submitted at a time."""
     bounds = bounds_of(config)
     lasts_s = UNKNOWN_S if expected_s is None else expected_s
     return submitted + min(bounds.longest_s, bounds.stretch * lasts_s / earlier(gang, config))
@@ -62,7 +62,7 @@ def bounds_of(config: queue_config.QueueConfig) -> Bounds:
 
 
 def earlier(gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
-    """Return how many times earlier a gang is due than one of a single GPU that runs as long; the same in every queue."""
+    """Return how many times earlier a gang's deadline is than that of a single GPU that runs as long; in every queue."""
     return math.sqrt(math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE))
 
 

@@ -23,6 +23,8 @@ from scheduler.gang.constraints import (
     spread_placement,
     spread_replacements,
 )
+from scheduler.gang.constraints.label_values import Answer
+from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
@@ -36,7 +38,7 @@ RETRY_S = 1.0
 RETRY_MAX_S = 64.0
 
 AHEAD = 8
-"""More important gangs that are tried before one that chooses again."""
+"""Higher-priority gangs that are tried before one that chooses again."""
 
 VICTIMS = 32
 """Gangs of which one may leave for pods that a running gang lacks, the least important first."""
@@ -51,7 +53,7 @@ class Machine(machine_state.MachineState):
 
     Notes
     -----
-    A pass over the queue (`serving`) follows every event that made room or added a gang.
+    A pass over the queue (`serving`) follows every event that freed capacity or added a gang.
     """
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
@@ -86,15 +88,15 @@ class Machine(machine_state.MachineState):
         return self._out
 
     def next_tick(self) -> float:
-        """Return when a `Tick` is due at the latest: the next expiry, end of a rest or search; infinite for never."""
+        """Return when a `Tick` is needed at the latest: the next expiry, end of a rest or search; infinite for never."""
         resting = min((until for until, _, _ in self._resting.values()), default=math.inf)
         reserved = min([each.until for each in self.reservations], default=math.inf) if self.reservations else math.inf
         return min(resting, reserved, self.held.next_expiry(), self._search_at)
 
     def ages_at(self, after: float) -> float:
-        """Return the first time after another one at which a gang gets due, or should have had what is kept for it.
+        """Return the first starvation deadline, or `needed_at` of a reservation, that comes after a time.
 
-        From then on other gangs may start, and other nodes and quota are kept. Infinite for never.
+        From then on other gangs may start, and other nodes and quota are reserved. Infinite for never.
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
         times = [each.needed_at for each in self.reservations]
@@ -131,7 +133,7 @@ class Machine(machine_state.MachineState):
         return next((offer for offer in offers if offer is not None), None)
 
     def fits_without(self, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
-        """Return whether a gang has room for all its pods once some gangs have left; changes nothing.
+        """Return whether a gang has capacity for all its pods once some gangs have left; changes nothing.
 
         Parameters
         ----------
@@ -147,7 +149,7 @@ class Machine(machine_state.MachineState):
         others = (self.held[name].placement.grants for name in gone if name != gang.name and name in self.held)
         return self._fits_elsewhere(gang, dict(enumerate(itertools.chain(own, *others))))
 
-    # What happened. Each handler returns whether room may have appeared.
+    # What happened. Each handler returns whether capacity may have appeared.
 
     def _note(self, event: events.Event, now: float) -> bool:
         match event:
@@ -214,7 +216,7 @@ class Machine(machine_state.MachineState):
                 changes = name in self.held and self.held[name].ending != ending
                 if changes:
                     self.held.ends(name, ending)
-                return changes and not ending  # gangs that waited for its room may evict now
+                return changes and not ending  # gangs that waited for its capacity may evict now
             case events.GangHangs(name, hangs):
                 changes = name in self.held and self.held[name].hangs != hangs
                 if changes:
@@ -243,13 +245,13 @@ class Machine(machine_state.MachineState):
                 return self._wake(now)
 
     def _occupy(self, event: events.Occupied) -> bool:
-        room = False
+        free = False
         for holder, node in ((event.holder, event.node), *event.also_there):
-            room |= self.foreign.put(self.snapshot, holder, node, event.use, event.device_taints, event.waits)
+            free |= self.foreign.put(self.snapshot, holder, node, event.use, event.device_taints, event.waits)
             self.foreign.rank(holder, event.yields)
             self.foreign.narrow(holder, event.profile)
             self.foreign.join(holder, event.member_of)
-        return room
+        return free
 
     def _submit(self, event: events.GangSubmitted, now: float) -> bool:
         """Queue a gang unless it is known or can never run."""
@@ -317,7 +319,7 @@ class Machine(machine_state.MachineState):
     def _reconsider(self, name: str, yielding: tuple[str, ...], now: float) -> bool:
         """Queue a gang again that can't use its devices yet, with those that yield to it.
 
-        It chooses first, unless a more important gang fits. A shorter one would else take the room for which others left.
+        It chooses first, unless a higher-priority gang fits. A shorter one would else take the capacity for which others left.
         """
         if name not in self.held:
             return False
@@ -337,24 +339,24 @@ class Machine(machine_state.MachineState):
 
     def _wake(self, now: float) -> bool:
         """Queue the gangs whose rest is over; return whether any is, or moves are to be looked for again."""
-        due = [name for name, (until, _, _) in self._resting.items() if until <= now]
-        for name in due:
+        rested = [name for name, (until, _, _) in self._resting.items() if until <= now]
+        for name in rested:
             _, gang, number = self._resting.pop(name)
             self.admit(gang, number, now)
         search = self._search_at <= now
         if search:
             self._search_at = math.inf
-        return bool(due) or search
+        return bool(rested) or search
 
     def _expire(self, now: float) -> bool:
         """Roll back starts that were not confirmed in time, and end the reservations that have expired."""
         expired = self.reservations.expire(now)
-        due = self.held.due(now)
-        for holding in due:
+        unconfirmed = self.held.expired(now)
+        for holding in unconfirmed:
             self.release(holding.gang.name)
             self.enqueue(holding.gang, holding.number, now)
             self._out.append(effects.Expire(holding.gang, holding.placement, "time"))
-        return expired or bool(due)
+        return expired or bool(unconfirmed)
 
     # Gangs that have devices already, or change.
 
@@ -412,7 +414,7 @@ class Machine(machine_state.MachineState):
         return taken
 
     def _change(self, event: events.GangChanged, now: float) -> bool:
-        """Let a gang have other pods: at once while it waits, as far as there is room while it runs."""
+        """Let a gang have other pods: at once while it waits, as far as there is capacity while it runs."""
         gang, stays = event.gang, event.stays
         entry = self.queue.waiting.get(gang.name)
         if entry is not None:
@@ -458,7 +460,7 @@ class Machine(machine_state.MachineState):
         return opened
 
     def _clear_for(self, event: events.GangChanged, now: float) -> bool:
-        """Have others make room for the new pods of a gang that runs; return whether any did."""
+        """Preempt others for the new pods of a gang that runs; return whether any did."""
         leaving = growing_gangs.Growth(self, event.gang, event.stays).leaving(now)
         for other in leaving:
             self.preempt(self.held[other.name], other.pods, other.reason, now)
@@ -486,9 +488,9 @@ class Machine(machine_state.MachineState):
         return True
 
     def _end_standstill(self, name: str, now: float) -> bool:
-        """Evict one of two gangs that lack pods if the other then has room for all of its; return whether one had to leave.
+        """Evict one of two gangs that lack pods if the other then has capacity for all of its; return whether one had to leave.
 
-        Neither would give its devices back by itself. The more important gang stays, or the one that a budget keeps in
+        Neither would give its devices back by itself. The higher-priority gang stays, or the one that a budget keeps in
         place, or the one that was submitted first.
         """
         short = self.reservations.of(Purpose.MISSING_PODS)
@@ -506,26 +508,24 @@ class Machine(machine_state.MachineState):
                 continue
             asks = short[stays.gang.name]
             kept = self.staying(asks.owner, asks.stays)
-            if self._has_room(stays, asks.owner, kept):
-                continue  # room has appeared, and it has not asked again yet
-            room = self.open_to(asks.owner, leaves.placement.grants)
+            if self._fits_now(stays, asks.owner, kept):
+                continue  # capacity has appeared, and it has not asked again yet
+            free = self.open_to(asks.owner, leaves.placement.grants)
             asked = self.asked(asks.owner, gone=(leaves.gang.name,))
-            if isinstance(self._fill_in(room, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
+            if isinstance(self._fill_in(free, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
                 self.evict(leaves, effects.Eviction.MEMBER_LOST, now)
                 return True
         return False
 
-    def _has_room(self, holding: holdings.Holding, gang: gangs.Gang, kept: replacements.Kept) -> bool:
+    def _fits_now(self, holding: holdings.Holding, gang: gangs.Gang, kept: Kept) -> bool:
         """Return whether the pods that a gang lacks fit now, also on the devices that it keeps for lost ones."""
-        room = self.open_to(gang, _not_kept(holding.placement, kept))
-        return isinstance(self._fill_in(room, self.asked(gang), kept), placements.Placement)
+        free = self.open_to(gang, _not_kept(holding.placement, kept))
+        return isinstance(self._fill_in(free, self.asked(gang), kept), placements.Placement)
 
-    def _refill(
-        self, holding: holdings.Holding, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float
-    ) -> bool:
+    def _refill(self, holding: holdings.Holding, event: events.GangChanged, kept: Kept, now: float) -> bool:
         """Keep some grants of a held gang and find the others.
 
-        Without room the gang runs on with what stays if that is its minimum. If it is less, the gang is evicted where it fits
+        Without capacity the gang runs on with what stays if that is its minimum. If it is less, the gang is evicted where it fits
         elsewhere as a whole; where it does not, it keeps its place, also on nodes that may come back.
         """
         gang, before = event.gang, holding.placement
@@ -537,7 +537,7 @@ class Machine(machine_state.MachineState):
         if isinstance(answer, reasons.Rejection):
             answer = self._fill_as_before(before, gang, kept, gone) or answer
         stands = isinstance(answer, reasons.Rejection) and len(kept) < gang.minimum
-        if stands and not self._moves(gang, kept) and self._make_room(event, kept, now):
+        if stands and not self._moves(gang, kept) and self._preempt_one(event, kept, now):
             answer = self._fill(gang, kept, replacements.choices(before, kept))
         if isinstance(answer, placements.Placement):
             self._exchange(holding, answer, kept, now)
@@ -551,7 +551,7 @@ class Machine(machine_state.MachineState):
             return True
         self.hold_again(gone)
         if not kept and holding.expires < math.inf:
-            # No pod has come to what was kept for the gang as it was: it waits as it is now, without devices.
+            # No pod has come to what was reserved for the gang as it was: it waits as it is now, without devices.
             self.release(gang.name)
             self.admit(gang, holding.number, now)
             return True
@@ -559,7 +559,7 @@ class Machine(machine_state.MachineState):
         return False
 
     def _fill_as_before(
-        self, before: placements.Placement, gang: gangs.Gang, kept: replacements.Kept, gone: Sequence[snapshots.Grant]
+        self, before: placements.Placement, gang: gangs.Gang, kept: Kept, gone: Sequence[snapshots.Grant]
     ) -> placements.Placement | None:
         """Put new pods on the nodes of as many lost ones: the search goes role by role, and may miss a tight fit."""
         if not kept or len(kept) + len(gone) != gang.size or any(role.places or role.followers for role in gang.roles):
@@ -572,12 +572,12 @@ class Machine(machine_state.MachineState):
         answer = self.fill(self.open_to(gang), bound, kept, replacements.choices(before, kept))
         return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else None
 
-    def _moves(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
+    def _moves(self, gang: gangs.Gang, kept: Kept) -> bool:
         """Return whether a gang that lacks pods is to start anew in another place. One without pods loses nothing by that."""
         return not (kept and (gang.anchored or gang.waits_in_place)) and self._fits_elsewhere(gang, kept)
 
     def _fill_beside(
-        self, before: placements.Placement, event: events.GangChanged, kept: Mapping[int, snapshots.Grant]
+        self, before: placements.Placement, event: events.GangChanged, kept: Kept
     ) -> placements.Placement | None:
         """Find devices that no pod has any more, for pods whose predecessors are still ending.
 
@@ -585,10 +585,10 @@ class Machine(machine_state.MachineState):
         would only be slower, the place that it can have once these pods are gone is returned if that is faster.
         """
         busy = [before.grants[rank] for rank in event.ending if rank < len(before.grants)]
-        room = self.open_to(event.gang).copy() if busy else self.snapshot
-        if not busy or replacements.hold_all(room, busy):
+        free = self.open_to(event.gang).copy() if busy else self.snapshot
+        if not busy or replacements.hold_all(free, busy):
             return None
-        answer = self._fill_as_wished(room, event.gang, kept, replacements.choices(before, kept))
+        answer = self._fill_as_preferred(free, event.gang, kept, replacements.choices(before, kept))
         levels = self.scoring.topology.tree.levels
         if isinstance(answer, reasons.Rejection):
             return None
@@ -599,7 +599,7 @@ class Machine(machine_state.MachineState):
                 return later
         return replace(answer, gang=event.gang) if near else None
 
-    def _make_room(self, event: events.GangChanged, kept: Mapping[int, snapshots.Grant], now: float) -> bool:
+    def _preempt_one(self, event: events.GangChanged, kept: Kept, now: float) -> bool:
         """Evict one gang for another that stands still without its missing pods; return whether one had to leave."""
         if not (self.config.preempt and event.gang.preempts):
             return False
@@ -609,55 +609,51 @@ class Machine(machine_state.MachineState):
             for victim in others[:VICTIMS]:
                 holding = self.held[victim.gang.name]
                 gone = (victim.gang.name,) if holding.gang.preemptible else ()
-                room, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
-                answer = self._fill_in(room, asked, kept, gone=gone)
+                free, asked = self.open_to(event.gang, victim.grants), self.asked(event.gang, gone=gone)
+                answer = self._fill_in(free, asked, kept, gone=gone)
                 if isinstance(answer, placements.Placement):
                     self.preempt(holding, self._may_keep(victim, event.gang, kept, now), reason, now)
                     return True
         return False
 
-    def _may_keep(
-        self, victim: victim_search.Running, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], now: float
-    ) -> int:
+    def _may_keep(self, victim: victim_search.Running, gang: gangs.Gang, kept: Kept, now: float) -> int:
         """Return how many pods an elastic victim can keep beside those that another gang lacks; 0 if it has to leave whole."""
         elastic = self.holders(now).elastic(victim) if self.config.shrink else None
         sizes = elastic.sizes if elastic else ()
 
         def is_too_many(pods: int) -> bool:
-            room = self.open_to(gang, self.held[victim.gang.name].placement.grants[pods:])
-            return isinstance(self._fill_in(room, self.asked(gang), kept), reasons.Rejection)
+            free = self.open_to(gang, self.held[victim.gang.name].placement.grants[pods:])
+            return isinstance(self._fill_in(free, self.asked(gang), kept), reasons.Rejection)
 
         able = bisect.bisect(sizes, False, key=is_too_many)
         return sizes[able - 1] if able else 0
 
-    def _fits_elsewhere(self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant]) -> bool:
-        """Return whether a gang has room as a whole when it gives back what it keeps."""
+    def _fits_elsewhere(self, gang: gangs.Gang, kept: Kept) -> bool:
+        """Return whether a gang fits as a whole when it gives back what it keeps."""
         if engine.never(gang, self.scoring):  # `engine.fits` raises for a level that the fleet lacks
             return False
-        room, asked = self.open_to(gang).copy(), self.asked(gang)
-        bulk.release_all(room, tuple(kept.values()))
+        free, asked = self.open_to(gang).copy(), self.asked(gang)
+        bulk.release_all(free, tuple(kept.values()))
         asked = followed_gangs.beside_leaders(asked, self.scoring.topology)
         if len(asked.roles) > 1 or asked.balances or asked.roles_apart:
-            return isinstance(separate_roles.place(self.search.on(room), asked, self.held), placements.Placement)
+            return isinstance(separate_roles.place(self.search.on(free), asked, self.held), placements.Placement)
         if asked.label_rules:
-            return isinstance(label_values.place(self.search.on(room), asked), placements.Placement)
-        return engine.fits(room, asked, self.scoring, self.tiers)
+            return isinstance(label_values.place(self.search.on(free), asked), placements.Placement)
+        return engine.fits(free, asked, self.scoring, self.tiers)
 
-    def _fill(
-        self, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
-    ) -> placements.Placement | reasons.Rejection:
+    def _fill(self, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]) -> Answer:
         """Ask the engine for the pods of a gang that have lost their devices, or never had any."""
-        answer = self._fill_as_wished(self.open_to(gang), gang, kept, chosen)
+        answer = self._fill_as_preferred(self.open_to(gang), gang, kept, chosen)
         return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else answer
 
-    def _fill_as_wished(
-        self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
-    ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods; the wishes of the gang decide as at its start, also among these pods."""
-        answer = self._fill_beside_own(room, gang, kept, chosen)
+    def _fill_as_preferred(
+        self, free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]
+    ) -> Answer:
+        """Ask the engine for missing pods; the preferences of the gang decide as at its start, also among these pods."""
+        answer = self._fill_beside_own(free, gang, kept, chosen)
         if not kept or isinstance(answer, reasons.Rejection):
             return answer
-        parted = joining_pods.parted(self._fill_beside_own, room, gang, kept, chosen, answer)
+        parted = joining_pods.parted(self._fill_beside_own, free, gang, kept, chosen, answer)
         others = (holding for holding in self.held if holding.gang.name != gang.name)
         return (
             answer
@@ -666,45 +662,45 @@ class Machine(machine_state.MachineState):
         )
 
     def _fill_beside_own(
-        self, room: snapshots.Snapshot, gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], chosen: Mapping[int, int]
-    ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods, whose wishes count the pods that stay."""
+        self, free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]
+    ) -> Answer:
+        """Ask the engine for missing pods, whose preferences count the pods that stay."""
         asked = self.asked(gang)
-        answer = self._fill_in(room, asked, kept, chosen)
+        answer = self._fill_in(free, asked, kept, chosen)
         if isinstance(answer, reasons.Rejection) or len(kept) == len(answer.grants):
             return answer
         others = [holding for holding in self.held if holding.gang.name != gang.name] if gang.balances else []
         for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
             if roles and all(rank in kept for rank, role, _ in gang.ranks() if role.name in roles):
                 continue
-            wishing = soft_constraints.beside_own(gang, kept, self.scoring.topology, roles)
-            for wished in soft_constraints.kept_off(asked, wishing, others, self.scoring.topology):
-                better = self._fill_in(room, wished, kept, chosen)
+            preferring = soft_constraints.beside_own(gang, kept, self.scoring.topology, roles)
+            for narrower in soft_constraints.avoiding(asked, preferring, others, self.scoring.topology):
+                better = self._fill_in(free, narrower, kept, chosen)
                 if not isinstance(better, placements.Placement) or len(better.grants) != len(answer.grants):
                     continue
                 if self._is_as_even(kept, better, answer):
-                    asked, answer = wished, better
+                    asked, answer = narrower, better
                     break
-        return self._improved(room, asked, kept, chosen, answer)
+        return self._improved(free, asked, kept, chosen, answer)
 
-    def _is_as_even(self, kept: replacements.Kept, other: placements.Placement, answer: placements.Placement) -> bool:
+    def _is_as_even(self, kept: Kept, other: placements.Placement, answer: placements.Placement) -> bool:
         return spread_replacements.is_no_worse(self.scoring.topology, kept, other, answer, self.held)
 
     def _improved(
         self,
-        room: snapshots.Snapshot,
+        free: snapshots.Snapshot,
         asked: gangs.Gang,
-        kept: Mapping[int, snapshots.Grant],
+        kept: Kept,
         chosen: Mapping[int, int],
         answer: placements.Placement,
     ) -> placements.Placement:
         """Return an answer for missing pods, or one without GPUs in MIG mode, or one with which the gang is faster."""
         if plain := plain_gpus.kept_to(self.scoring.topology, asked, answer, kept):
-            other = self._fill_in(room, plain, kept, chosen)
+            other = self._fill_in(free, plain, kept, chosen)
             if plain_gpus.is_as_good(other, answer, self.scoring.topology) and self._is_as_even(kept, other, answer):
                 asked, answer = plain, other
         if kept and len(answer.grants) == asked.size:
-            for narrow, bound in faster_placements.trials(self.search.on(room), asked, kept, answer):
+            for narrow, bound in faster_placements.trials(self.search.on(free), asked, kept, answer):
                 better = self._fill_in(narrow, bound, kept, chosen)
                 if isinstance(better, placements.Placement) and better.bandwidth_mb_s > answer.bandwidth_mb_s:
                     return better if better.choices == answer.choices else answer
@@ -712,30 +708,30 @@ class Machine(machine_state.MachineState):
 
     def _fill_in(
         self,
-        room: snapshots.Snapshot,
+        available: snapshots.Snapshot,
         asked: gangs.Gang,
-        kept: Mapping[int, snapshots.Grant],
+        kept: Kept,
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
         gone: Collection[str] = (),
-    ) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for missing pods; new leaders need room for their followers, as at the start of the gang."""
+    ) -> Answer:
+        """Ask the engine for missing pods; new leaders need capacity for their followers, as at the start of the gang."""
         if any(role.followers for role in asked.roles):
-            free, own = room, self.held_by_followers(asked)
+            free, own = available, self.held_by_followers(asked)
             if own:
-                free = room.copy()
+                free = available.copy()
                 bulk.release_all(free, own)
             before = self.held[asked.name].placement.grants
             answer = followed_gangs.bound(free, asked, kept, before, self.scoring, self.tiers)
             if isinstance(answer, reasons.Rejection):
                 return answer
             asked = answer
-        return self.fill(room, asked, kept, chosen, gone)
+        return self.fill(available, asked, kept, chosen, gone)
 
     def _exchange(
         self,
         holding: holdings.Holding,
         placement: placements.Placement,
-        kept: Mapping[int, snapshots.Grant],
+        kept: Kept,
         now: float,
         keeps: tuple[int, ...] = (),
     ) -> None:
@@ -856,7 +852,7 @@ class Machine(machine_state.MachineState):
     def _mend(self, holding: holdings.Holding, kept: dict[int, snapshots.Grant], now: float) -> None:
         """Give a gang that runs other devices for those that are gone, beside what is left.
 
-        Without room, all of it leaves if less than its minimum is left and it fits elsewhere as a whole; else the rest runs on.
+        Failing that, it is evicted if less than its minimum is left and it fits elsewhere as a whole; else the rest runs on.
         """
         if kept and holding.expires == math.inf:
             gang, before = holding.counted(), dict(enumerate(holding.placement.choices))
@@ -864,7 +860,7 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, placements.Placement):
                 self._exchange(holding, replace(answer, gang=holding.gang), kept, now)
                 return
-            # Whether a budget lets the rest go is known when the successors are asked for.
+            # Whether a budget lets the rest go is known when the replacements are asked for.
             stays = len(kept) >= gang.minimum or gang.name in self.budgets
             if stays or not self._fits_elsewhere(gang, kept):
                 self._run_on(holding, kept, now)
@@ -883,14 +879,14 @@ class Machine(machine_state.MachineState):
         self._exchange(holding, rest, dict(enumerate(grants)), now, keeps)
 
 
-def _not_kept(placement: placements.Placement, kept: replacements.Kept) -> list[snapshots.Grant]:
+def _not_kept(placement: placements.Placement, kept: Kept) -> list[snapshots.Grant]:
     """Return the other grants of a placement. Two pods can have equal ones, so they are compared by identity."""
     stays = {id(grant) for grant in kept.values()}
     return [grant for grant in placement.grants if id(grant) not in stays]
 
 
 def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:
-    """Return whether a gang is the one that all these devices were kept for, before its pods had a decision id."""
+    """Return whether a gang is the one that all these devices were reserved for, before its pods had a decision id."""
     whole = len(holding.placement.grants) == gang.size
     return whole and bool(gang.decision_id) and holding.gang == replace(gang, decision_id="")
 

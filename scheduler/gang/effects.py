@@ -34,7 +34,7 @@ CHOSEN = (Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.MOVED)
 class Start:
     """Allocate, pin and release the whole gang on exactly these devices.
 
-    `decision` counts the machine's starts; `because` names the event that made room or asked.
+    `decision` counts the machine's starts; `because` names the event that freed capacity or asked.
     """
 
     gang: gangs.Gang

@@ -10,7 +10,7 @@ from scheduler.snapshot import snapshots
 
 @dataclass(frozen=True, slots=True)
 class GangSubmitted:
-    """A gang asks for room.
+    """A gang asks for capacity.
 
     Attributes
     ----------
@@ -20,7 +20,7 @@ class GangSubmitted:
     queued_us : int
         Its place among its equals, the lowest first; 0 for the last.
     lasts_s : float or None
-        The run time that was expected of it when it got its place. It is due by that, whatever is learned later. With None,
+        The run time that was expected of it when it got its place. Its deadline follows from that for good. With None,
         the machine judges anew each time that it queues the gang.
     instead_of : str
         A gang that has kept devices for this one, whose name was not known. It ends, and this one has the first choice.
@@ -141,7 +141,7 @@ class GangHidden:
     gang : Gang
         With the pods that have devices.
     held_as : tuple of str
-        Under these names it counts as `Occupied` meanwhile. Nodes may be kept for a gang that has room once these are gone.
+        Under these names it counts as `Occupied` meanwhile. Nodes may be reserved for a gang that fits once these are gone.
     ran_s : float
         For how long it has run already.
     """
@@ -190,10 +190,10 @@ class Occupied:
     device_taints : tuple of Taint
         The taints that close it, if no pod holds it: a gang that tolerates all of them may have it.
     waits : int or None
-        The priority of a pod that does not run yet, and for which kube-scheduler makes room there: a gang that is more
+        The priority of a pod that does not run yet, and for which kube-scheduler frees capacity there: a gang that is more
         important may have it.
     yields : int or None
-        The priority of a pod that runs and has no devices: kube-scheduler has it leave for a more important one that lacks room.
+        The priority of a pod that runs and has no devices: kube-scheduler preempts it for a higher-priority one.
     profile : str
         The MIG profile of a partition that taints close: partitions of other profiles may have its slices.
     also_there : tuple of (holder, node)
@@ -318,7 +318,7 @@ class GangHangs:
 
 @dataclass(frozen=True, slots=True)
 class FollowersAwaited:
-    """The leaders of an adopted gang may still get followers: nodes are kept for these as if it had started here."""
+    """The leaders of an adopted gang may still get followers: nodes are reserved for these as if it had started here."""
 
     name: str
 

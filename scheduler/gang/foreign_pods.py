@@ -31,9 +31,9 @@ class ForeignPod:
     taints : tuple of Taint
         The taints that close it, if no pod holds it.
     waits : int or None
-        The priority of a pod that does not run yet: what is kept for it is open to gangs that are more important.
+        The priority of a pod that does not run yet: what is reserved for it is open to gangs that are more important.
     yields : int or None
-        The priority of a pod that kube-scheduler has leave for a more important one.
+        The priority of a pod that kube-scheduler may preempt for a higher-priority one.
     """
 
     node: str
@@ -93,7 +93,7 @@ class ForeignPods:
 
     @property
     def least(self) -> float:
-        """Return the lowest priority of those that kube-scheduler has leave for others; infinite for none."""
+        """Return the lowest priority of those that kube-scheduler may preempt for others; infinite for none."""
         return min(self._yields, default=math.inf)
 
     def put(
@@ -105,13 +105,13 @@ class ForeignPods:
         taints: tuple[node_admission.Taint, ...] = (),
         waits: int | None = None,
     ) -> bool:
-        """Note what a holder has; return whether room may have appeared."""
+        """Note what a holder has; return whether capacity may have appeared."""
         before = self._by_holder.get(holder)
         pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, waits)
         if before is not None and replace(before, taken=None, yields=None) == pod:
             return False
         ending = holder in self.ending
-        room = before is not None and self.drop(snapshot, holder)
+        free = before is not None and self.drop(snapshot, holder)
         self._by_node.setdefault(node, {})[holder] = None
         self._by_holder[holder] = pod
         if taints:
@@ -125,10 +125,10 @@ class ForeignPods:
             self._take(snapshot, holder)
         if ending:
             self.ending.add(holder)
-        return room
+        return free
 
     def rank(self, holder: str, yields: int | None) -> None:
-        """Note the priority of a holder that kube-scheduler has leave for more important pods, None for one that stays."""
+        """Note the priority of a holder that kube-scheduler may preempt for higher-priority pods, None for one that stays."""
         pod = self._by_holder[holder]
         if pod.yields != yields:
             self._count(pod.yields, -1)
@@ -168,9 +168,9 @@ class ForeignPods:
             self.ending.add(holder)
 
     def yielding(self, tolerations: Sequence[node_admission.Toleration], priority: int) -> set[str]:
-        """Return the holders that keep nothing from a gang: taints that it tolerates, and less important pods that wait.
+        """Return the holders that keep nothing from a gang: taints that it tolerates, and lower-priority pods that wait.
 
-        kube-scheduler counts the pods for which it makes room on a node where they are as important as the pod that it
+        kube-scheduler counts the pods for which it frees capacity on a node where they are as important as the pod that it
         places, or more so.
         """
         wanted = node_admission.Admission(tolerations=tuple(tolerations))
@@ -210,7 +210,7 @@ class ForeignPods:
     ) -> frozenset[str]:
         """Return the holders for which a node lacks something of a gang's grant, even when those that end now are gone.
 
-        They have taken what was meant for the gang, and kube-scheduler has none of them leave for it. `counts` says which
+        They have taken what was meant for the gang, and kube-scheduler preempts none of them for it. `counts` says which
         holders may be such.
         """
         node = snapshot.topology.nodes[grant.node].name
@@ -240,18 +240,18 @@ class ForeignPods:
         grants = [*given_back, *self._all_taken(sorted(gone))]
         if not grants:
             return snapshot
-        room = snapshot.copy()
-        bulk.release_all(room, grants)
+        free = snapshot.copy()
+        bulk.release_all(free, grants)
         nodes = {snapshot.topology.nodes[grant.node].name for grant in grants} if self.short else set()
         for node in sorted(self.short & nodes):
             staying = [holder for holder in self._in_turn(node) if holder not in gone]
-            bulk.release_all(room, list(self._all_taken(staying)))
+            bulk.release_all(free, list(self._all_taken(staying)))
             for holder in staying:
-                _take(room, replace(self._by_holder[holder].wanted, node=room.topology.row[node]))
-        return room
+                _take(free, replace(self._by_holder[holder].wanted, node=free.topology.row[node]))
+        return free
 
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
-        """Forget a holder; return whether room may have appeared."""
+        """Forget a holder; return whether capacity may have appeared."""
         taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
         self.ending.discard(holder)
         self.waiting.discard(holder)

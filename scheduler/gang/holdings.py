@@ -47,7 +47,7 @@ class Holding:
 
     @property
     def may_leave(self) -> bool:
-        """Return whether the gang can make room for another one."""
+        """Return whether the gang can be evicted for another one."""
         return self.gang.preemptible and not self.hangs
 
     @property
@@ -141,7 +141,7 @@ class Holdings:
         """Note whether the pods of a gang would not end."""
         self._by_name[name] = replace(self._by_name[name], hangs=hangs)
 
-    def due(self, now: float) -> list[Holding]:
+    def expired(self, now: float) -> list[Holding]:
         """Return the reservations that have expired, oldest start first."""
         expired = [self._by_name[name] for name in self._expiring if self._by_name[name].expires <= now]
         return sorted(expired, key=lambda holding: holding.decision)

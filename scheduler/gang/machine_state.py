@@ -48,7 +48,7 @@ KNOWN = 1000
 """Kinds of gangs of which the best bandwidth is kept."""
 
 AFTER_OWNERS_S = 1e12
-"""Who borrows counts as due so much later, which is after everybody else."""
+"""Added to the deadline of a gang that borrows, so that it comes after all others."""
 
 
 @dataclass(slots=True, eq=False)
@@ -94,7 +94,7 @@ class MachineState:
     read_holdings : Memory
         What was read of `held` for a question; no decision rests on it.
     lasts_s : dict of str to float
-        The run times by which gangs are due, of those that brought one; see `events.GangSubmitted`.
+        The run times that set the deadlines of gangs, where they brought one; see `events.GangSubmitted`.
     """
 
     scoring: scorings.Scoring
@@ -114,7 +114,6 @@ class MachineState:
     _out: list[effects.Effect] = field(default_factory=list)
     _queued: list[str] = field(default_factory=list)
     _because: str = ""
-    _searches: int = 0
     _search_at: float = math.inf
     reservations: reserved_capacity.Reservations = field(default_factory=reserved_capacity.Reservations)
     budgets: dict[str, int] = field(default_factory=dict)
@@ -162,11 +161,7 @@ class MachineState:
         return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=True)
 
     def asked(
-        self,
-        gang: gangs.Gang,
-        key: queues.Key | None = None,
-        lasts_s: int | None = None,
-        gone: Collection[str] = (),
+        self, gang: gangs.Gang, key: queues.Key | None = None, lasts_s: int | None = None, gone: Collection[str] = ()
     ) -> gangs.Gang:
         """Return a gang as the engine is asked for it: without the domains that are closed to it now.
 
@@ -219,8 +214,8 @@ class MachineState:
         """Return a gang's place in the queue now: of equally important ones, those come last that borrow from other tenants."""
         if not self.ledger.quotas or self.ledger.entitled(gang):
             return key
-        priority, due, number = key
-        return priority, due + AFTER_OWNERS_S, number
+        priority, deadline, number = key
+        return priority, deadline + AFTER_OWNERS_S, number
 
     def in_turn(self, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
         """Yield gangs that come in the order of the queue, in that of their standing."""
@@ -299,7 +294,7 @@ class MachineState:
         return {rank: grants[old] for rank, old in enumerate(stays) if 0 <= old < len(grants)}
 
     def open_to(self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
-        """Return what is free for a gang: what pods that hold nothing yet keep from less important ones alone, and tainted
+        """Return what is free for a gang: what pods that hold nothing yet keep from lower-priority ones alone, and tainted
         devices where all of its pods tolerate the taints.
 
         Parameters
@@ -358,7 +353,7 @@ class MachineState:
             self.assumed_gone -= {holder for holder, name in self.foreign.members.items() if name in self.held}
         return bool(self.assumed_gone)
 
-    def _entered(self, gang: gangs.Gang, room: snapshots.Snapshot) -> snapshots.Snapshot:
+    def _entered(self, gang: gangs.Gang, free: snapshots.Snapshot) -> snapshots.Snapshot:
         """Return a snapshot on which the cordoned nodes are up that all pods of a gang may enter; a copy where there are any."""
         nodes = [
             self.scoring.topology.row[node]
@@ -368,11 +363,11 @@ class MachineState:
                 pod.nodes.enters(taints) for role in gang.roles for pod in (role.request, *role.request.alternatives)
             )
         ]
-        if nodes and room is self.snapshot:
-            room = room.copy()
+        if nodes and free is self.snapshot:
+            free = free.copy()
         for node in nodes:
-            room.set_up(node, True)
-        return room
+            free.set_up(node, True)
+        return free
 
     def search_for(self, gang: gangs.Gang) -> searches.Search:
         """Return what the engine needs to look for places for one gang now."""
@@ -408,7 +403,7 @@ class MachineState:
         search, gang = self.search_for(entry.gang), self.asked_whole(entry, gone)
         answer = separate_roles.place(search, gang, self.held)
         if isinstance(answer, placements.Placement):
-            gang, answer = soft_constraints.granted(search, gang, entry.gang, answer, self.held)
+            gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, self.held)
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
             answer = pool_replicas.preferred(search, gang, answer, self.held, past)
             answer = plain_gpus.preferred(search, gang, answer, self.held)
@@ -504,7 +499,7 @@ class MachineState:
             if shape.last_answer[0] != version:
                 shape.last_answer = version, self._refusal_now(entry, shape.refusal)
             return shape.last_answer[1]
-        # Nodes are kept, and are kept no more, without a new version.
+        # Reservations come and go without a new version.
         known = version, self.reservations.starving, self.starving_nodes_against(entry)
         if shape.last_question[0] != known:
             shape.last_question = known, self._refusal_now(entry, shape.refusal)
@@ -520,7 +515,7 @@ class MachineState:
         return reserved.nodes
 
     def _refusal_now(self, entry: queues.Waiting, before: reasons.Rejection) -> reasons.Rejection | None:
-        """Return why a gang that was refused before has no room now."""
+        """Return why a gang that was refused before does not fit now."""
         answer = self.place(entry)
         if isinstance(answer, reasons.Rejection):
             return answer
@@ -551,21 +546,21 @@ class MachineState:
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""
-        entry = self.queue.add(gang, number, now, *self.due(gang, now))
+        entry = self.queue.add(gang, number, now, *self.deadline(gang, now))
         if self.foreign.waiting or self.reservations.may_favour(entry.key):
             entry.shape.blocked = False  # its like may have been refused only for being behind
         self._queued.append(gang.name)
 
-    def due(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
-        """Return when a gang is due, and for how long it is expected to run; both are 0 where the queue does not ask."""
+    def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
+        """Return a gang's starvation deadline and its expected run time; both are 0 where the queue does not ask."""
         if self.config.mode != "quick":
             return 0.0, 0
         expected_s = self.lasts_s[gang.name] if gang.name in self.lasts_s else self.runs.expected_s(gang)
         submitted = self.submitted.setdefault(gang.name, now)
-        return deadlines.due(submitted, gang, expected_s, self.config), deadlines.step_s(expected_s)
+        return deadlines.deadline(submitted, gang, expected_s, self.config), deadlines.step_s(expected_s)
 
     def expected_s(self, gang: gangs.Gang) -> float:
-        """Return the run time by which a gang would be due if it came now."""
+        """Return the run time that would set a gang's deadline if it came now."""
         expected_s = self.runs.expected_s(gang)
         return deadlines.UNKNOWN_S if expected_s is None else expected_s
 

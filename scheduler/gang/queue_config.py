@@ -8,11 +8,11 @@ Mode = Literal["fifo", "skip", "easy", "quick"]
 """Which gangs may overtake the head of the queue.
 
 `fifo` lets none, `skip` all that fit, `easy` those that fit and do not delay it. `quick` lets all that fit, those first that
-are expected to end soon, and keeps nodes for the first gang that is due.
+are expected to end soon, and reserves nodes for the first gang past its starvation deadline.
 """
 
 Way = Literal["preempt", "defragment"]
-"""How room is made for a gang: others go, or others move."""
+"""How capacity is freed for a gang: others go, or others move."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class QueueConfig:
         An evicted gang evicts nobody before a `GangChanged` says that it has pods again. For clusters, where no controller may
         make them.
     defragment : bool
-        Gangs of the same or a lower priority may be put elsewhere where that makes room.
+        Gangs of the same or a lower priority may be put elsewhere where that frees capacity.
     offers : tuple of str
         What `Machine.offer` looks for: ``preempt``, ``defragment``. Nothing of it is carried out.
     move_after_s : float
@@ -63,10 +63,10 @@ class QueueConfig:
     easy_depth : int
         Waiting gangs behind the head that EASY back-fill looks at in one pass.
     patience_s : float
-        A gang that has waited so long for room gets nodes that drain for it: gangs behind it in the queue are kept out
-        until it starts. One gang at a time; 0 for never. In mode ``quick`` every gang is due after so long, 0 for its own bound.
+        A gang that has waited so long gets nodes reserved for it: gangs behind it in the queue are excluded
+        until it starts. One gang at a time; 0 for never. In mode ``quick`` the latest starvation deadline, 0 for the default.
     least_bandwidth : int
-        Percent of the bandwidth that a gang would have on the empty fleet: while it is not due, it does not start with less.
+        Percent of the bandwidth that a gang would have on the empty fleet: it waits for that until its starvation deadline.
         0 for any. Only where nobody has to leave for others, in the modes ``skip`` and ``quick``.
     """
 

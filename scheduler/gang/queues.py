@@ -1,7 +1,7 @@
 """Gangs that wait, in order, grouped by what they ask for.
 
 Two gangs of one shape ask for the same, so that one refusal speaks for all of them: a refused shape stays blocked until
-room appears that could matter. A pass over the queue therefore touches shapes, not gangs.
+capacity appears that could matter. A pass over the queue therefore touches shapes, not gangs.
 """
 
 import heapq
@@ -32,7 +32,7 @@ whether it is guaranteed; `Shape.lasts_s`.
 """
 
 Key = tuple[int, float, int]
-"""Place in the queue: negated priority, when it is due (0 where the queue does not ask), then number of submission."""
+"""Place in the queue: negated priority, starvation deadline (0 where the queue does not ask), then number of submission."""
 
 
 @dataclass(slots=True, eq=False)
@@ -85,9 +85,9 @@ class Shape:
     last_answer : tuple of (int, Rejection or None)
         The answer on a later version of the snapshot; decides nothing.
     last_question : tuple of (object, Rejection or None)
-        The same for questions from outside, which no event sees; with the version goes what is kept for others.
+        The same for questions from outside, which no event sees; with the version goes what is reserved for others.
     blocked : bool
-        Not to be asked again before room appears that could matter.
+        Not to be asked again before capacity appears that could matter.
     whole_gpus : int
         Wholly free GPUs without which no gang of the shape can start.
     lasts_s : int
@@ -95,7 +95,7 @@ class Shape:
     least_milli : int
         What one of its gangs counts at least for the quota of its tenant; -1 before that was asked.
     kept_nodes : frozenset of str
-        The nodes that were kept from the gang of which `refusal` speaks: they change without a new version.
+        The reserved nodes that excluded the gang of which `refusal` speaks: they change without a new version.
     """
 
     key: ShapeKey
@@ -156,7 +156,7 @@ class Queue:
         return other
 
     def add(self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0) -> Waiting:
-        """Queue a gang in the place that its priority, the time when it is due and its number give it."""
+        """Queue a gang in the place that its priority, its deadline and its number give it."""
         shape = self._shape(gang, lasts_s)
         self.added += 1
         entry = Waiting(gang, (-gang.priority, due, number), self.added, now, shape)
@@ -177,7 +177,7 @@ class Queue:
         return entry
 
     def unblock(self, free_gpus: int) -> None:
-        """Room appeared: shapes that `free_gpus` wholly free GPUs do not still rule out may be asked again."""
+        """Capacity appeared: shapes that `free_gpus` wholly free GPUs do not still rule out may be asked again."""
         for shape in self.shapes.values():
             if shape.whole_gpus <= free_gpus:
                 shape.blocked = False
@@ -219,8 +219,8 @@ class Queue:
                 yield entry
             place = bisect_left(self._order, (key, turn + 1))
 
-    def due(self, now: float) -> Iterator[Waiting]:
-        """Yield the gangs that are due, in order; the queue stays as it is meanwhile."""
+    def past_deadline(self, now: float) -> Iterator[Waiting]:
+        """Yield the gangs that are past their starvation deadline, in order; the queue stays as it is meanwhile."""
         place = 0
         while place < len(self._order):
             (priority, due, _), _, entry = self._order[place]

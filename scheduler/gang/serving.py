@@ -2,9 +2,9 @@
 
 Order. Gangs are looked at by priority, then submission; those last of a priority that would borrow from other tenants.
 ``fifo`` stops at the first that does not fit; ``skip`` goes on to others that fit; ``easy`` goes on to those that do
-not delay the first; ``quick`` is ``skip`` in the order of the times when gangs are due. A running gang that lacks pods
+not delay the first; ``quick`` is ``skip`` in the order of starvation deadlines. A running gang that lacks pods
 comes before all that wait with its priority. A gang that its tenant's quota holds back holds no other tenants back; quota is
-kept for it from the time when it is due, in ``fifo`` from the start. A shape that was refused is not asked again before room
+reserved for it from its deadline on, in ``fifo`` from the start. A shape that was refused is not asked again before capacity
 appears that could matter, which changes no decision.
 """
 
@@ -97,7 +97,7 @@ class Service:
         elif config.mode == "fifo" and not evicts and not state.ledger.quotas:
             self._serve_heads()
         elif self._serve_in_order(may_evict=evicts):
-            state.queue.unblock(state.snapshot.free_gpus)  # victims leave more room than was needed
+            state.queue.unblock(state.snapshot.free_gpus)  # victims leave more capacity than was needed
             self._serve_in_order(may_evict=False)  # and may fit elsewhere themselves
 
     def _serve_shapes(self) -> None:
@@ -172,7 +172,7 @@ class Service:
                     bulk.take_all(ahead.at_start, candidate.placement.grants)
 
     def _held_back(self, entry: queues.Waiting) -> bool:
-        """Return whether the tenant's quota holds the gang back, or is kept for another one; say once that it does."""
+        """Return whether the tenant's quota holds the gang back, or is reserved for another one; say once that it does."""
         ledger = self.state.ledger
         if ledger.allows(entry.gang):
             return self._leaves_quota(entry)
@@ -182,13 +182,13 @@ class Service:
         return True
 
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
-        """Return whether less important gangs of its tenant may leave for a gang that the quota holds back."""
+        """Return whether lower-priority gangs of its tenant may leave for a gang that the quota holds back."""
         config = self.state.config
         able = config.preempt and not (entry.gone or self.state.ledger.allows(entry.gang))
         return able and not self._leaves_quota(entry)
 
     def _leaves_quota(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang has to leave quota to one that is due."""
+        """Return whether a gang has to leave quota to one that is past its starvation deadline."""
         state = self.state
         if self._decisions != state.decisions:
             self._decisions = state.decisions
@@ -328,9 +328,9 @@ def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: S
     if not state.foreign.ending:
         return False
     gang = state.asked_whole(entry)
-    room = state.open_soon(gang, but=but)
-    if not engine.fits(room, gang, state.scoring, state.tiers):
+    free = state.open_soon(gang, but=but)
+    if not engine.fits(free, gang, state.scoring, state.tiers):
         return False
-    if not (gang.roles_apart or gang.balances or gang.label_rules):
+    if not gang.has_pod_rules:
         return True
-    return isinstance(separate_roles.place(state.search.on(room), gang, state.held), placements.Placement)
+    return isinstance(separate_roles.place(state.search.on(free), gang, state.held), placements.Placement)

@@ -353,6 +353,11 @@ class Gang:
         return tuple(roles for roles in each if len(roles) > 1)
 
     @property
+    def has_pod_rules(self) -> bool:
+        """Return whether its places depend on those of other pods, its own included. The engine does not know these rules."""
+        return bool(self.balances or self.roles_apart or self.label_rules)
+
+    @property
     def in_pods(self) -> int:
         """Return the priority that kube-scheduler sees."""
         return self.priority if self.pod_priority is None else self.pod_priority

@@ -54,7 +54,7 @@ def test_it_does_not_wait_for_a_place_that_its_own_rules_forbid() -> None:
 def test_it_starts_anywhere_once_it_is_due() -> None:
     machine = scattered()
     machine.handle(events.GangSubmitted(PAIR), 1)
-    due = deadlines.due(1, PAIR, LASTS_S)
+    due = deadlines.deadline(1, PAIR, LASTS_S)
     assert machine.next_tick() == due and not machine.handle(events.Tick(), due - 1)
     [start] = machine.handle(events.Tick(), due)
     assert isinstance(start, effects.Start) and start.placement.level != "rack"

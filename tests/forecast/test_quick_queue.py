@@ -83,7 +83,7 @@ def large_gang_starts_after(mode: str) -> float:
 
 def test_a_large_gang_starts_under_an_endless_stream_of_small_ones():
     assert large_gang_starts_after("skip") == float("inf")
-    due = deadlines.due(0, gang("large", 3), 600)
+    due = deadlines.deadline(0, gang("large", 3), 600)
     assert large_gang_starts_after("quick") <= due + 100 + 15, "the last of the small ones has to end"
 
 
@@ -138,10 +138,10 @@ def test_a_waiting_gang_says_what_is_kept_for_it():
 
 def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():
     week = 7 * 24 * HOUR
-    assert deadlines.due(100, gang("g", 1, 1), 50) == 500
-    assert deadlines.due(100, gang("g", 4, 4), 50) == 300
-    assert deadlines.due(7, gang("g", 1, 1), 1e9) == deadlines.due(7, gang("g", 64, 4), 1e9) == 7 + week
-    assert deadlines.due(0, gang("g", 4, 4), None) == 4 * HOUR
+    assert deadlines.deadline(100, gang("g", 1, 1), 50) == 500
+    assert deadlines.deadline(100, gang("g", 4, 4), 50) == 300
+    assert deadlines.deadline(7, gang("g", 1, 1), 1e9) == deadlines.deadline(7, gang("g", 64, 4), 1e9) == 7 + week
+    assert deadlines.deadline(0, gang("g", 4, 4), None) == 4 * HOUR
 
 
 QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)
@@ -182,7 +182,7 @@ def test_nodes_are_kept_for_an_owner_before_those_who_borrow():
     while "large" not in machine.held:
         now += HOUR / 2
         runs += starts(machine.handle(events.GangFinished(runs.pop(0)), now))
-    assert now <= deadlines.due(0, gang("large", 3), HOUR) + 3 * HOUR
+    assert now <= deadlines.deadline(0, gang("large", 3), HOUR) + 3 * HOUR
 
 
 @pytest.mark.parametrize("mode", ["skip", "quick"])
@@ -232,8 +232,8 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
             for earlier, other in [known[entry.gang.name] for entry in machine.queue.in_order()]:
                 due = earlier + patience_s
                 if mode == "quick":
-                    due = deadlines.due(earlier, other, other.expected_s, machine.config)
-                    came = deadlines.due(known[name][0], own, own.expected_s, machine.config)
+                    due = deadlines.deadline(earlier, other, other.expected_s, machine.config)
+                    came = deadlines.deadline(known[name][0], own, own.expected_s, machine.config)
                 if due > time or (due if mode == "quick" else earlier, int(other.name[1:])) >= (came, int(name[1:])):
                     continue
                 used = sum(pods for _, pods in running.values())

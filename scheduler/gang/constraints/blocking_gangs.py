@@ -1,6 +1,6 @@
 """Nodes that are closed to a gang only because of others, and open once these leave: who has to leave for it then.
 
-kube-scheduler asks its filters about a node from which it has taken the less important pods in thought. So victims of a
+kube-scheduler asks its filters about a node from which it has taken the lower-priority pods in thought. So victims of a
 preemption take along what their pods forbid: anti-affinity, in either direction, and the counts of topology spread.
 """
 
@@ -49,7 +49,7 @@ def _without(requirement: node_admission.Requirement, gone: Collection[str]) -> 
 
 @dataclass(slots=True, eq=False)
 class LeavingGangs:
-    """The search for those who have to leave so that a gang has both room and open nodes.
+    """The search for those who have to leave so that a gang has both capacity and open nodes.
 
     Attributes
     ----------

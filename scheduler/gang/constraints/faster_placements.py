@@ -31,7 +31,7 @@ MISSING = 32
 def trials(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield a room and a gang that leave the search no choice but one that may beat its answer, the fastest first.
+    """Yield a snapshot and a gang that leave the search no choice but one that may beat its answer, the fastest first.
 
     No role gets a node that it does not have in the answer. The pods of a gang with balances keep their nodes. There are
     no trials where followers or another program decide on the places.
@@ -39,34 +39,34 @@ def trials(
     decided = any(role.places or role.followers for role in gang.roles)
     if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
         return
-    room, faster = search.snapshot, []
+    free, faster = search.snapshot, []
     packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
     turns = range(0 if gang.balances else DEALS)
     dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in turns))
     for nodes in (packed, *(other for other in dealt if other != packed)):
         masks = _masks(search, gang, kept, answer, nodes)
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
-        speed = role_choice.predict(room.topology, grants, search.score, search.tiers) if grants else 0
+        speed = role_choice.predict(free.topology, grants, search.score, search.tiers) if grants else 0
         if speed > answer.bandwidth_mb_s:
             faster.append((speed, nodes, masks))
     for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
-        yield _only(room, {node: masks[node] for node in nodes.values()}), _bound(room, gang, answer, nodes)
+        yield _only(free, {node: masks[node] for node in nodes.values()}), _bound(free, gang, answer, nodes)
 
 
 def _even(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, skip: int
 ) -> Nodes:
-    """Deal the missing pods out, each to the node on which the gang has the fewest GPUs; empty if one finds no room so.
+    """Deal the missing pods out, each to the node on which the gang has the fewest GPUs; empty if one does not fit so.
 
     The first one passes `skip` nodes over: on some, four GPUs are faster than two or six.
     """
-    room, rows = search.snapshot, defaultdict[str, set[int]](set)
+    available, rows = search.snapshot, defaultdict[str, set[int]](set)
     for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=True):
         rows[role.name].add(grant.node)
     gpus: Counter[int] = Counter()
     for grant in kept.values():
         gpus[grant.node] += grant.mask.bit_count()
-    free = {row: int(room.free_mask[row]).bit_count() for own in rows.values() for row in own}
+    free = {row: int(available.free_mask[row]).bit_count() for own in rows.values() for row in own}
     nodes, fitting = {}, {}
     for rank, role, _ in gang.ranks():
         if rank in kept:
@@ -75,7 +75,7 @@ def _even(
         if not size:
             continue
         if role.name not in fitting:
-            fitting[role.name] = node_capacity.pods_at_most(room, role.request, search.score.demand).copy()
+            fitting[role.name] = node_capacity.pods_at_most(available, role.request, search.score.demand).copy()
         able = [row for row in sorted(rows[role.name]) if fitting[role.name][row] > 0 and free[row] >= size]
         if len(able) <= skip:
             return {}
@@ -95,15 +95,15 @@ def _masks(
     more: Counter[int] = Counter()
     for grant in kept.values():
         masks[grant.node] |= grant.mask
-    room = search.snapshot
-    free = {node: int(room.free_mask[node]) for node in nodes.values()}
+    available = search.snapshot
+    free = {node: int(available.free_mask[node]) for node in nodes.values()}
     for rank, role, _ in gang.ranks():
         if rank in nodes and (size := answer.grants[rank].mask.bit_count()):
             more[nodes[rank]] += size
             free[nodes[rank]] &= int(search.score.demand(role.request).eligible[nodes[rank]])
     several = len(+masks + more) > 1
     for node, count in more.items():
-        shape = room.topology.shapes[room.topology.shape[node]]
+        shape = available.topology.shapes[available.topology.shape[node]]
         masks[node] = _best(shape, masks[node], free[node], count, several)
     return masks
 
@@ -120,18 +120,18 @@ def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: boo
     return max(choices, key=speed, default=own) if shape.gpus <= subsets.DENSE_GPUS else next(choices, own)
 
 
-def _only(room: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
-    """Return a room in which some nodes have no other free GPUs than these."""
-    room = room.copy()
+def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
+    """Return a snapshot in which some nodes have no other free GPUs than these."""
+    free = free.copy()
     for node, mask in masks.items():
-        others = int(room.free_mask[node]) & ~mask
+        others = int(free.free_mask[node]) & ~mask
         for gpu in (gpu for gpu in range(others.bit_length()) if others >> gpu & 1):
-            room.set_gpu_failed(node, gpu, True)
-    return room
+            free.set_gpu_failed(node, gpu, True)
+    return free
 
 
-def _bound(room: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
+def _bound(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
     """Return a gang whose pods are bound to their nodes."""
-    names = (room.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
+    names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
     roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)
     return replace(gang, roles=roles)

@@ -15,7 +15,7 @@ Victims = Sequence[victim_search.Running]
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """A gang that makes room; it keeps so many `pods`, or leaves whole."""
+    """A victim; it keeps so many `pods`, or leaves whole."""
 
     name: str
     reason: effects.Eviction
@@ -37,14 +37,14 @@ class Growth:
     stays: tuple[int, ...]
 
     def is_possible_soon(self) -> bool:
-        """Return whether the gang has room and quota as soon as the pods are gone that end now."""
+        """Return whether the gang has capacity and quota as soon as the pods are gone that end now."""
         state = self.state
         return (
             state.beyond_quota(self.gang) is None and self._fill(state.open_soon(self.gang, self._spare())) is not None
         )
 
     def leaving(self, now: float) -> list[Leaving]:
-        """Return who has to make room, the least important that suffice; nobody where that would not help."""
+        """Return the victims, those of the lowest priorities that suffice; nobody where that would not help."""
         state, whole = self.state, replace(self.gang, min_member=0)
         if not (state.config.preempt and whole.preempts) or any(role.followers for role in whole.roles):
             return []
@@ -112,10 +112,10 @@ class Growth:
         gone = {each.gang.name for each in victims if len(each.grants) == len(held[each.gang.name].placement.grants)}
         return self._fill(self.state.open_to(self.gang, given_back), gone)
 
-    def _fill(self, room: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
+    def _fill(self, free: snapshots.Snapshot, gone: Collection[str] = ()) -> placements.Placement | None:
         state = self.state
         asked = state.asked(self.gang, gone=gone)
-        answer = state.fill(room, asked, state.staying(self.gang, self.stays), gone=gone)
+        answer = state.fill(free, asked, state.staying(self.gang, self.stays), gone=gone)
         return answer if isinstance(answer, placements.Placement) else None
 
 

@@ -1,4 +1,4 @@
-"""Parts the pods that join a running gang together, where they wish to spread or to keep apart.
+"""Parts the pods that join a running gang together, where they prefer to spread or to keep apart.
 
 Each is taken as one that stays, and the rest is placed again: so they end up as if they had come one by one.
 """
@@ -27,7 +27,7 @@ def parted(
     chosen: Mapping[int, int],
     answer: placements.Placement,
 ) -> placements.Placement:
-    """Return a placement of as many pods as an answer of `fill`, in which the new ones count for each other's wishes."""
+    """Return a placement of as many pods as an answer of `fill`, in which the new ones count for each other's preferences."""
     joining = [rank for rank in range(len(answer.grants)) if rank not in kept]
     if len(joining) < 2 or not any(rule.soft for rule in gang.balances):
         return answer

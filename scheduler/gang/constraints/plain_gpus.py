@@ -1,4 +1,4 @@
-"""The last wish of pods with whole GPUs: to leave the GPUs in MIG mode to partitions, which can use no others."""
+"""The last preference of pods with whole GPUs: to leave the GPUs in MIG mode to partitions, which can use no others."""
 
 import operator
 from collections import defaultdict

@@ -1,4 +1,4 @@
-"""Where a replica of an inference pool had better go, of all places that have room for it now.
+"""Where a replica of an inference pool had better go, of all places that have capacity for it now.
 
 What counts, in this order:
 
@@ -113,7 +113,7 @@ def _place(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> Pl
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Grades:
-    """How well each node suits a replica, by each wish; more is better."""
+    """How well each node suits a replica, by each preference; more is better."""
 
     near: Ints
     apart: Ints
@@ -121,7 +121,7 @@ class _Grades:
 
     @property
     def whole(self) -> Ints:
-        """Return one number for each node, in which the first wish counts most."""
+        """Return one number for each node, in which the first preference counts most."""
         return (self.near * (int(self.apart.max()) + 1) + self.apart) * (LOADED + 1) + self.loaded
 
 
@@ -132,7 +132,7 @@ def preferred(
     held: Iterable[holdings.Holding],
     past: Sequence[Place],
 ) -> placements.Placement:
-    """Return a place for a replica that fulfils more wishes than an answer of the engine, or else that answer.
+    """Return a place for a replica that fulfils more preferences than an answer of the engine, or else that answer.
 
     Parameters
     ----------
@@ -148,11 +148,11 @@ def preferred(
     replicas = _others(pool, gang.replica)
     grades = _grades(search, gang, replicas, past)
     whole = grades.whole
-    room = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
+    free = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
     reached = min(int(whole[grant.node]) for grant in answer.grants)
     if reached % (LOADED + 1) == LOADED and not _are_loaded(fleet, answer, past):
         reached -= 1
-    for grade in np.flatnonzero(np.bincount(whole[room & (whole > reached)]))[::-1][:TRIES]:
+    for grade in np.flatnonzero(np.bincount(whole[free & (whole > reached)]))[::-1][:TRIES]:
         closed = [*_closed(fleet.tree, whole >= grade)]
         if grade % (LOADED + 1) == LOADED:
             closed += _other_gpus(fleet, past)

@@ -29,7 +29,7 @@ def place(
     Parameters
     ----------
     quick : bool
-        Whether the second search comes first. It needs few tries where there is much room, and may find worse places.
+        Whether the second search comes first. It needs few tries where there is much capacity, and may find worse places.
 
     Notes
     -----
@@ -40,7 +40,7 @@ def place(
     others = list(held)
     if gang.label_rules:
         return label_values.place(
-            search, gang, lambda room, way: place(room, replace(way, label_rules=()), others, quick)
+            search, gang, lambda free, way: place(free, replace(way, label_rules=()), others, quick)
         )
     answer, exhausted = _search(search, gang, others, stays=quick)
     if exhausted:
@@ -107,7 +107,7 @@ def _unkept_rules(
 
 
 def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
-    """Return whether two roles each fit alone, and need more domains in sum than have room for a pod of either."""
+    """Return whether two roles each fit alone, and need more domains in sum than have capacity for a pod of either."""
     level = search.tree.level_index(rule.level)
     roles = [role for role in gang.roles if role.name in rule.roles]
     if level is None or len(roles) < 2:
@@ -117,12 +117,12 @@ def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesA
         fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
         if fit[above < 0].any():  # nodes outside all domains may hold both roles
             return False
-        room = np.bincount(above[above >= 0], fit[above >= 0])
-        room = np.minimum(room, role.spread.max_pods) if role.spread and role.spread.level == rule.level else room
-        if room.sum() < role.count:
+        free = np.bincount(above[above >= 0], fit[above >= 0])
+        free = np.minimum(free, role.spread.max_pods) if role.spread and role.spread.level == rule.level else free
+        if free.sum() < role.count:
             return False
-        usable.update(np.flatnonzero(room).tolist())
-        needed += 1 + int(np.searchsorted(np.sort(room)[::-1].cumsum(), role.count))
+        usable.update(np.flatnonzero(free).tolist())
+        needed += 1 + int(np.searchsorted(np.sort(free)[::-1].cumsum(), role.count))
     return needed > len(usable)
 
 

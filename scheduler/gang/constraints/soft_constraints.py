@@ -1,6 +1,6 @@
-"""What a gang wishes of its nodes, where there is a choice: which nodes its pods had better leave to others.
+"""Applies preferred affinity, soft spread and PreferNoSchedule taints.
 
-kube-scheduler would score nodes by these wishes. It has no choice any more when a plan has pinned the pods.
+kube-scheduler would score nodes by these preferences. It has no choice any more when a plan has pinned the pods.
 """
 
 import itertools
@@ -26,35 +26,35 @@ MOST_EXCESSES = 8
 Names = frozenset[str]
 
 Placed = tuple[gangs.Gang, placements.Placement]
-"""A gang, bound by those of its wishes that it has got, and its place."""
+"""A gang, bound by those of its preferences that it has got, and its place."""
 
 
-def granted(
+def preferred(
     search: searches.Search,
     gang: gangs.Gang,
-    wishing: gangs.Gang,
+    preferring: gangs.Gang,
     answer: placements.Placement,
     held: Iterable[holdings.Holding],
 ) -> Placed:
-    """Return a placement of as many pods that comes nearest to a gang's wishes; `wishing` as in `kept_off`."""
+    """Return a placement of as many pods that comes nearest to a gang's preferences; `preferring` as in `avoiding`."""
     fleet, best, missed = search.snapshot.topology, (gang, answer), []
-    for wished in kept_off(gang, wishing, held, fleet):
-        if better := _as_many(search, wished, answer, held):
+    for narrower in avoiding(gang, preferring, held, fleet):
+        if better := _as_many(search, narrower, answer, held):
             best = better
             break
-        missed.append(wished)
+        missed.append(narrower)
     if len(answer.grants) < 2:
         return best
     if not any(rule.soft for rule in gang.balances):
-        for wished in dict.fromkeys(missed[-1:] + missed[:1]):
-            best = _partly(search, wished, best, held)
+        for narrower in dict.fromkeys(missed[-1:] + missed[:1]):
+            best = _partly(search, narrower, best, held)
         return best
     narrowed, best = best[0] != gang, parted(search, *best, held)
     if not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
         return best
     # The emptiest domains may be too few: then the pods are further apart with those that have some of their like.
-    plain = replace(wishing, balances=())
-    ways = (_as_many(search, wished, answer, held) for wished in kept_off(gang, plain, held, fleet))
+    plain = replace(preferring, balances=())
+    ways = (_as_many(search, narrower, answer, held) for narrower in avoiding(gang, plain, held, fleet))
     wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
     return wider if _crowding(fleet, gang, wider[1], held) < crowding else best
 
@@ -62,17 +62,17 @@ def granted(
 def _as_many(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> Placed | None:
-    """Place a gang with as many pods as an answer has; None without room."""
+    """Place a gang with as many pods as an answer has; None without capacity."""
     trial = separate_roles.place(search, gang, held)
     return (
         (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
     )
 
 
-def _partly(search: searches.Search, wished: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
-    """Return a place with few of the nodes that a wish closes, where the others are too few; no slower, no wider."""
+def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
+    """Return a place with few of the nodes that a preference closes, where the others are too few; no slower, no wider."""
     (gang, answer), fleet = placed, search.snapshot.topology
-    closed = {role.name: frozenset(role.request.nodes.closed) for role in wished.roles}
+    closed = {role.name: frozenset(role.request.nodes.closed) for role in narrower.roles}
 
     def closed_in(place: placements.Placement) -> list[str]:
         pods = zip(gang.ranks(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
@@ -80,7 +80,7 @@ def _partly(search: searches.Search, wished: gangs.Gang, placed: Placed, held: I
 
     worse = closed_in(answer)
     low, high = 1, len(worse)
-    if low >= high or (around := _roomiest(search, gang, wished, answer)) is None:
+    if low >= high or (around := _emptiest(search, gang, narrower, answer)) is None:
         return placed
     if not around[answer.grants[0].node]:
         moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held)
@@ -109,42 +109,44 @@ def _level(search: searches.Search, answer: placements.Placement) -> int:
     return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
 
 
-def _roomiest(
-    search: searches.Search, gang: gangs.Gang, wished: gangs.Gang, answer: placements.Placement
+def _emptiest(
+    search: searches.Search, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
 ) -> admissions.Mask | None:
-    """Return the domain, as small as that of an answer, whose wished nodes have the most room; None where all are full."""
+    """Return the domain, as small as that of an answer, whose preferred nodes have the most capacity; None where all are full."""
     above = search.tree.ancestor[_level(search, answer)]
-    room = np.zeros(len(above), dtype=np.int64)
-    for role in (role for role in wished.roles if role not in gang.roles):
-        room += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
-    sums = np.bincount(above[above >= 0], room[above >= 0])
+    capacity = np.zeros(len(above), dtype=np.int64)
+    for role in (role for role in narrower.roles if role not in gang.roles):
+        capacity += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+    sums = np.bincount(above[above >= 0], capacity[above >= 0])
     return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
 
 
 def _crowding(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> list[float]:
-    """Return for each wish, the coarsest first, how many of their like the pods find in their domains one by one."""
+    """Return for each preference, the coarsest first, how many of their like the pods find in their domains one by one."""
     tree, crowding = fleet.tree, []
-    for level, wish in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
-        there = domain_counts.counter(gang, wish, held, fleet).pods if level else {}
-        new = Counter(int(tree.ancestor[level][node]) for node in domain_counts.matching_nodes(wish, gang, answer))
+    for level, preference in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
+        there = domain_counts.counter(gang, preference, held, fleet).pods if level else {}
+        new = Counter(
+            int(tree.ancestor[level][node]) for node in domain_counts.matching_nodes(preference, gang, answer)
+        )
         pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
-        crowding.append(math.inf if wish.skew and -1 in new else pairs)
+        crowding.append(math.inf if preference.skew and -1 in new else pairs)
     return crowding
 
 
-def kept_off(
-    gang: gangs.Gang, wishing: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
+def avoiding(
+    gang: gangs.Gang, preferring: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> Iterator[gangs.Gang]:
-    """Yield a gang with the nodes closed that its pods had better keep off, the most demanding first.
+    """Yield a gang with the nodes closed that its pods prefer to avoid, the most demanding first.
 
     Parameters
     ----------
-    wishing : Gang
-        Whose wishes count, role by role.
+    preferring : Gang
+        Whose preferences count, role by role.
     """
-    for names in _by_role(wishing, held, fleet):
+    for names in _by_role(preferring, held, fleet):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.closed_to(closed, its_names, role)
@@ -154,26 +156,26 @@ def kept_off(
 def parted(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> Placed:
-    """Return a placement of as many pods that comes nearest to the gang's wishes to spread or to keep apart.
+    """Return a placement of as many pods that comes nearest to the gang's preferences to spread or to keep apart.
 
-    Each wish in turn, the coarsest first, becomes a rule with the least slack at which the pods have room. The gang is
+    Each preference in turn, the coarsest first, becomes a rule with the least slack at which the pods fit. The gang is
     returned with these rules.
     """
     fleet, tree = search.snapshot.topology, search.tree
     whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
     required = max(tree.level_index(each.constraint.required) or 0 for each in whole)
-    wishes = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
-    if not wishes or len(answer.grants) < 2:
+    preferences = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
+    if not preferences or len(answer.grants) < 2:
         return gang, answer
     others = list(held)
-    for wish in sorted(wishes, key=lambda rule: tree.levels.index(rule.level)):
-        there = domain_counts.counter(gang, wish, others, fleet).pods
+    for preference in sorted(preferences, key=lambda rule: tree.levels.index(rule.level)):
+        there = domain_counts.counter(gang, preference, others, fleet).pods
         slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
         while low < high:
             # Even shares are counted out in one domain of the required level: a large fleet has hundreds.
             inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
-            if kept := _kept(inside, gang, wish, slack, answer, others):
-                (best, answer), high = kept, slack
+            if bound := _enforced(inside, gang, preference, slack, answer, others):
+                (best, answer), high = bound, slack
             else:
                 low = slack + 1
             slack = (low + high) // 2
@@ -181,36 +183,41 @@ def parted(
     return gang, answer
 
 
-def _kept(
+def _enforced(
     search: searches.Search,
     gang: gangs.Gang,
-    wish: gangs.Balance,
+    preference: gangs.Balance,
     slack: int,
     answer: placements.Placement,
     held: list[holdings.Holding],
 ) -> Placed | None:
-    """Return a gang that is bound by a wish with its place, None without room. With a cap the engine keeps its pods near."""
-    bound = _bound_by(gang, wish, slack)
+    """Return a gang that is bound by a preference with its place, or None. With a cap the engine keeps its pods near."""
+    bound = _bound_by(gang, preference, slack)
     if spread_placement.violated(search.snapshot.topology, bound, answer, held) is None:
         return bound, answer
-    capped = _capped(bound, wish, (wish.most or wish.skew) + slack)
+    capped = _capped(bound, preference, (preference.most or preference.skew) + slack)
     return _as_many(search, capped, answer, held) or _as_many(search, bound, answer, held)
 
 
-def _capped(gang: gangs.Gang, wish: gangs.Balance, most: int) -> gangs.Gang:
-    """Return a gang with a limit for the pods of each wishing role in a domain, unless the role has its own."""
+def _capped(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gang:
+    """Return a gang with a limit for the pods of each role that has the preference in a domain, unless the role has its own."""
 
     def capped(role: gangs.Role) -> gangs.Role:
-        caps = {wish.level: most} | dict(role.request.caps)
+        caps = {preference.level: most} | dict(role.request.caps)
         return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
 
-    return replace(gang, roles=tuple(capped(role) if wish.is_for(role.name) else role for role in gang.roles))
+    return replace(gang, roles=tuple(capped(role) if preference.is_for(role.name) else role for role in gang.roles))
 
 
-def _bound_by(gang: gangs.Gang, wish: gangs.Balance, slack: int) -> gangs.Gang:
-    """Return a gang for which a wish is a rule that allows a domain some more pods."""
-    rule = replace(wish, soft=False, most=wish.most and wish.most + slack, skew=wish.skew and wish.skew + slack)
-    return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {wish})))
+def _bound_by(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
+    """Return a gang for which a preference is a rule that allows a domain some more pods."""
+    rule = replace(
+        preference,
+        soft=False,
+        most=preference.most and preference.most + slack,
+        skew=preference.skew and preference.skew + slack,
+    )
+    return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {preference})))
 
 
 def beside_own(
@@ -232,8 +239,8 @@ def beside_own(
         return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())), for_roles=())
 
     roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
-    wishes = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
-    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, wishes)))
+    preferences = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
+    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, preferences)))
 
 
 def _by_role(
@@ -241,7 +248,7 @@ def _by_role(
     held: Iterable[holdings.Holding],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield for each role the domains that its pods had better keep off, the most demanding first."""
+    """Yield for each role the domains that its pods prefer to avoid, the most demanding first."""
     tiers = {
         role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role)) for role in gang.roles
     }
@@ -260,26 +267,26 @@ def _beside(
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield the same while each role keeps off some nodes in any case."""
-    wishes = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
-    if not (gang.balances or any(avoided.values()) or any(wishes.values())):
+    preferences = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
+    if not (gang.balances or any(avoided.values()) or any(preferences.values())):
         return
     excess = list(excluded_domains.excess(gang, held, fleet, soft=True))
     crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
-    steps = range(max(1, *map(len, wishes.values())))
-    graded = [{name: avoided[name] | _step(worse, step) for name, worse in wishes.items()} for step in steps]
+    steps = range(max(1, *map(len, preferences.values())))
+    graded = [{name: avoided[name] | _step(worse, step) for name, worse in preferences.items()} for step in steps]
     sets = [{name: names | crowded for name, names in each.items()} for each in graded]
     less = list(graded)
-    if sum(map(bool, wishes.values())) > 1:  # one role may have its wish where another can't
-        less += [avoided | {name: avoided[name] | worse[0]} for name, worse in wishes.items() if worse]
+    if sum(map(bool, preferences.values())) > 1:  # one role may have its preference where another can't
+        less += [avoided | {name: avoided[name] | worse[0]} for name, worse in preferences.items() if worse]
     eased = (
         {name: names | fuller for name, names in each.items()}
         for each in (*less, avoided)
         for fuller in (*_fuller(fleet, excess), frozenset())
     )
-    said: list[Mapping[str, Names]] = []
+    seen: list[Mapping[str, Names]] = []
     for each in itertools.chain(sets, eased):
-        if each not in said and any(each.values()):
-            said.append(each)
+        if each not in seen and any(each.values()):
+            seen.append(each)
             yield each
 
 

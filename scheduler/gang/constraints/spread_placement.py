@@ -53,7 +53,7 @@ def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement |
 
 
 def refusal(gang: gangs.Gang, uneven: gangs.Balance, pods: int) -> reasons.Rejection:
-    """Return the refusal of a gang that has room for so many pods only where they break a rule."""
+    """Return the refusal of a gang that has capacity for so many pods only where they break a rule."""
     cause = Cause.of("Skew", skew=uneven.skew, most=uneven.most)
     if uneven.source is Source.LOCAL_DISKS:
         cause = Cause.of("DisksElsewhere", uneven.source, disks=uneven.group)

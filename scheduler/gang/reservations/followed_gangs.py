@@ -1,4 +1,4 @@
-"""Leaders whose followers are made only when they have nodes: their domains have to have room for the followers too.
+"""Leaders whose followers are made only when they have nodes: their domains have to have capacity for the followers too.
 
 Such a gang is placed as if the followers were there. Only the leaders take their devices; the followers come as a gang of
 their own, bound to the domain of their leader.
@@ -45,7 +45,7 @@ def bound(
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> gangs.Gang | reasons.Rejection:
-    """Return a gang with each leader bound to a domain that has room for its followers too; others as they are.
+    """Return a gang with each leader bound to a domain that has capacity for its followers too; others as they are.
 
     Parameters
     ----------
@@ -104,7 +104,7 @@ def _domain(role: gangs.Role, leader: snapshots.Grant, tree: trees.CompiledTree)
 
 
 def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return a lone leader with followers that ask for something else, as a role behind it in its domain.
+    """Return a single leader with followers that ask for something else, as a role behind it in its domain.
 
     Without them if the fleet could never hold them: what they ask for is only foreseen, and their pods may differ.
     """

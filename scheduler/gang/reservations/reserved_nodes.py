@@ -63,9 +63,8 @@ def is_current(state: machine_state.MachineState, now: float) -> bool:
 def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.Waiting]:
     """Yield the gangs that are past their starvation deadline and lack capacity, in turn."""
     quick, patience_s = state.config.mode == "quick", state.config.patience_s
-    for entry in (
-        state.in_turn(state.queue.due(now) if quick else state.queue.in_order()) if quick or patience_s else ()
-    ):
+    entries = state.queue.past_deadline(now) if quick else state.queue.in_order()
+    for entry in state.in_turn(entries) if quick or patience_s else ():
         if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
             yield entry
 

@@ -168,7 +168,7 @@ class Decisions:
             return queued_s
         queued_s = queued_s if queued_s < math.inf else queue_places.by_age_s(created)
         if config.mode == "quick":
-            return deadlines.due(queued_s, workload.gang, self.expected_s(workload, now), config) - time.time()
+            return deadlines.deadline(queued_s, workload.gang, self.expected_s(workload, now), config) - time.time()
         return queued_s + config.patience_s - time.time() if config.patience_s else queued_s
 
     def _lacks_its_nodes(self, key: str) -> bool:
