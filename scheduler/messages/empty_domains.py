@@ -153,23 +153,23 @@ def pinned(machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
 
 
 def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
-    """Return the first of the emptiest domains that have room for no pod of a gang."""
+    """Return the first of the emptiest domains that have capacity for no pod of a gang."""
     held = machine.snapshot.topology.tree.sums(_fitting(machine, gang))
     return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
 
 
 def _fitting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.int64]:
     """Return by node how many pods of each role and alternative would fit, summed."""
-    room = machine.open_to(gang)
+    snapshot = machine.open_to(gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     return np.asarray(
-        sum(node_capacity.pods_that_fit(room, machine.scoring.demand(each)).astype(np.int64) for each in asked)
+        sum(node_capacity.pods_that_fit(snapshot, machine.scoring.demand(each)).astype(np.int64) for each in asked)
     )
 
 
 def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:
     """Yield what keeps the pods of a gang off a node now: their rules, or else what it lacks."""
-    fleet, room = machine.snapshot.topology, machine.open_to(gang)
+    fleet, snapshot = machine.snapshot.topology, machine.open_to(gang)
     node = fleet.nodes[row]
     labels = dict(node.labels)
 
@@ -182,8 +182,8 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
         rules = unmet(request.nodes.selector) + (terms[0] if terms and all(terms) else [])
         yield from rules
         pod = machine.scoring.demand(request)
-        if not rules and room.up[row] and pod.eligible[row]:
-            lacking = (limit.unit for limit in node_capacity.limits(room, pod) if not limit.pods[row])
+        if not rules and snapshot.up[row] and pod.eligible[row]:
+            lacking = (limit.unit for limit in node_capacity.limits(snapshot, pod) if not limit.pods[row])
             yield from (f"for lack of {reasons.called(requests.canonical(unit))}" for unit in lacking)
 
 

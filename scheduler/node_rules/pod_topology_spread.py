@@ -1,7 +1,7 @@
 """Topology spread constraints, with the existing pods that they count.
 
 The machine counts the gangs with the same constraint; other pods are counted here. A gang may need several pods in one
-domain to be even, because others have filled the rest or these take nothing.
+domain to keep the skew, because others have filled the rest or these take nothing.
 """
 
 from collections import Counter
@@ -52,7 +52,7 @@ class PodTopologySpread(framework.NodeRule):
                 yield framework.on_label(rule.level, "NotIn", full, why, causes.Source.TOPOLOGY_SPREAD)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang with the caps that an even spread needs, and with its soft spreads."""
+        """Return a gang with the caps that its spreads need, and with its soft spreads."""
         seen = with_even_caps(seen, context.known, context.compiled)
         return with_soft_constraints(seen, context.known, context.compiled)
 
@@ -77,7 +77,7 @@ class SpreadCounts(framework.NodeRule):
 def with_even_caps(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang whose caps leave each domain the pods that it needs to be even with the others."""
+    """Return a gang whose caps leave each domain the pods that it needs to keep the skew."""
     gang = seen.gang
     if gang is None or gang.size < 2 or not any(member.pod.spread for member in seen.members):
         return seen
@@ -95,7 +95,7 @@ def _raised(role: gangs.Role, parts: dict[str, int]) -> gangs.Role:
 def _parts(
     rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled
 ) -> dict[str, int]:
-    """Return by the label of each cap how many of some alike pods one domain has when all of them are even."""
+    """Return by the label of each cap how many of some alike pods one domain has when all of them are spread."""
     parts, tree, rows = {}, compiled.topology.tree, compiled.topology.row
     for term in own[0].spread if own else ():
         name = assigned_domains.level_of(term.topology, compiled.spellings)

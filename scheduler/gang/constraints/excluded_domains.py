@@ -1,4 +1,4 @@
-"""Domains that are closed to a gang while others are there: gangs that may not be near each other."""
+"""Domains from which a gang is excluded by other gangs: by anti-affinity or by topology spread."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

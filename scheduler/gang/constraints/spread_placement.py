@@ -52,12 +52,12 @@ def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement |
     return answer
 
 
-def refusal(gang: gangs.Gang, uneven: gangs.Balance, pods: int) -> reasons.Rejection:
+def refusal(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejection:
     """Return the refusal of a gang that has capacity for so many pods only where they break a rule."""
-    cause = Cause.of("Skew", skew=uneven.skew, most=uneven.most)
-    if uneven.source is Source.LOCAL_DISKS:
-        cause = Cause.of("DisksElsewhere", uneven.source, disks=uneven.group)
-    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, uneven.level, missing=pods, causes=(cause,))
+    cause = Cause.of("Skew", skew=rule.skew, most=rule.most)
+    if rule.source is Source.LOCAL_DISKS:
+        cause = Cause.of("DisksElsewhere", rule.source, disks=rule.group)
+    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=pods, causes=(cause,))
 
 
 def violated(
