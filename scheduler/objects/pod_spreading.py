@@ -1,7 +1,7 @@
 """What a pod's required affinity and topology spread say about other pods.
 
 Rules that are for the pod itself too bound how many pods like it a domain may have: `caps`. Rules about other pods are
-`AffinityTerm` values, judged against the pods that exist by `cluster/node_choice/pod_affinity.py`.
+`AffinityTerm` values, judged against the pods that exist by `node_rules/inter_pod_affinity.py`.
 """
 
 from collections.abc import Iterator, Mapping

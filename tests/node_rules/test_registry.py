@@ -46,10 +46,15 @@ async def serviced(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> list[
 async def test_a_rule_holds_a_gang_off_nodes_and_wakes_it(home: live.Cluster, serviced: list[str]) -> None:
     await home.start()
     await home.create(live.pod("w-0", "ring", 2, "one"), live.pod("w-1", "ring", 2, "one"))
+
+    async def placed() -> list[str | None]:
+        await asyncio.sleep(2)  # in virtual time, and too short for any timer of the gang
+        return [pod["spec"].get("nodeName") for pod in (await home.api.get(paths.of("v1", "pods", "default")))["items"]]
+
     await asyncio.sleep(30)
-    assert not (await home.api.get(paths.of("v1", "pods", "default", "w-0")))["spec"].get("nodeName")
+    assert await placed() == [None, None]
     await home.api.delete(f"{RUNTIMES}/{serviced[2]}")
-    assert await home.bound("w-0", "w-1") == dict.fromkeys(("w-0", "w-1"), serviced[2])
+    assert await placed() == [serviced[2]] * 2
 
 
 async def test_a_rule_holds_for_the_templates_of_a_workload(home: live.Cluster, serviced: list[str]) -> None:
