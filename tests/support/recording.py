@@ -25,7 +25,8 @@ from tests.testbed.embedded import objects, store
 
 EPOCH = 1_800_000_000.0
 WIDTH = 240
-SHARE_ID = re.compile(r',"shareID":"[^"]*"')  # derived from the resourceVersion, which counts Events too
+UNSTEADY = re.compile(r',"shareID":"[^"]*"|(?<="lastTransitionTime":")[^"]*')
+"""Share IDs derive from the resourceVersion, which counts Events too. The admission check stamps by the real clock."""
 IGNORED = ("resourceVersion", "managedFields")
 NOT_WRITTEN_BY_MUSTER = ("resourceslices", "customresourcedefinitions", "deviceclasses", "nodes")
 
@@ -84,7 +85,7 @@ def _changed(change):
     if change.storage.startswith("events"):
         return change.after.get("note") or change.after.get("message")
     patch = orjson.dumps(_difference(change.before or {}, change.after), option=orjson.OPT_SORT_KEYS)
-    return SHARE_ID.sub("", patch.decode())
+    return UNSTEADY.sub("", patch.decode())
 
 
 def _difference(before, after):
