@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass, field, fields, replace
 from functools import cache
 from typing import Any, TypeVar
 
-from scheduler.cluster import mirror
+from scheduler.cluster import mirror, plan_progress
 from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.model import names
 from scheduler.objects import claims, kueue, pods
@@ -50,6 +50,7 @@ class GangIndex:
         Gangs to look at again, in the order of what happened.
     starting : dict of key to dict of UID to Pod
         Pods that run, and of which nothing has changed but `pods.PROGRESS`. Their gangs are what they were.
+        Also those whose ungating or binding `progress` defers.
     subscriptions : Subscriptions
         What else the gangs depend on.
     objects : callable
@@ -69,6 +70,7 @@ class GangIndex:
     levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
     subscriptions: Subscriptions = field(default_factory=Subscriptions)
+    progress: plan_progress.PlanProgress = field(default_factory=plan_progress.PlanProgress, init=False)
     derived: dict[str, derivations.Derivation] = field(default_factory=dict, init=False)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
@@ -310,10 +312,16 @@ class GangIndex:
         self._heeded[new.key] = new
         runs = bool(after.node) and not (after.finished or after.deleting)
         cools = names.VOLCANO_COOLDOWN in after.labels or names.VOLCANO_COOLDOWN in after.annotations  # from its start
-        if old != new or not _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ())):
-            self.dirty[new.key] = new
-        elif runs:
+        same = _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ()))
+        if old == new and before is not None and (same or self._is_deferred(new.key, before, after)):
             self.starting.setdefault(new.key, {})[after.uid] = after
+        else:
+            self.dirty[new.key] = new
+            self.progress.cancel(new.key)
+
+    def _is_deferred(self, gang: str, before: pods.Pod, after: pods.Pod) -> bool:
+        only_placed = _alike(before, after, *pods.STATUS, *pods.PLACEMENT)
+        return only_placed and self.progress.defers_pod(gang, before, after, self._members[gang].values())
 
     def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
         """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
@@ -386,6 +394,7 @@ class GangIndex:
             self.subscriptions.remove(gang.key)
             self.starting.pop(gang.key, None)
             self.derived.pop(gang.key, None)
+            self.progress.cancel(gang.key)
             _discard(self._named, (gang.namespace, gang.owner), gang.key)
             for group in _links(gang):
                 _discard(self._linking, group, gang.key)
@@ -395,9 +404,11 @@ class GangIndex:
         key, claim = change.key, change.after or change.before
         owners = () if change.before is None and claim.rows is None else ((key[0], claim.owner.name),)
         for user in (*self._users.get(key, ()), *owners):
-            identity = self._identity.get(user)
-            if identity is not None:
-                self.dirty[identity.key] = identity
+            if (gang := self._identity.get(user)) is None:
+                continue
+            members = self._members[gang.key]
+            if not self.progress.defers_claim(gang.key, change, members[user], members.values()):
+                self.dirty[gang.key] = gang
 
 
 def _is_bystander(pod: pods.Pod | None) -> bool:

@@ -9,7 +9,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, TypeVar, cast
 
 from scheduler.claims import claim_drivers
-from scheduler.cluster import fleet, gang_index, mirror, node_volumes, subscriptions
+from scheduler.cluster import fleet, gang_index, mirror, node_volumes, plan_progress, subscriptions
 from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
@@ -277,6 +277,7 @@ class World:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
         self.store = mirror.Mirror(self.api, KINDS, self.changed, serving=self._serving)
         self.gangs.objects = self._group
+        self.gangs.progress = plan_progress.PlanProgress(lambda uid: uid in self.planned, self._reconcile)
         self.indexed = pod_sets.PodSets(self.store)
 
     @contextlib.contextmanager
@@ -313,6 +314,10 @@ class World:
             layers = {layer: label if label in self.gangs.levels else "" for layer, label in labels}
             return {"tiers": tuple(self.gangs.tiers), "unknown": unknown, "layers": layers}
         return self.store[gang_index.GROUPS[kind]].get((namespace, name))
+
+    def _reconcile(self, gang: str) -> None:
+        self.gangs.mark(gang)
+        self.wake.set()
 
     def _serving(self, kind: str) -> None:
         self.gangs.served(kind)

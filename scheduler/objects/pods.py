@@ -24,6 +24,9 @@ PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 STATUS = ("version", *PROGRESS, "unbound", "nominated", "stalled")
 """Fields that say nothing about what a pod's gang is made of, until the pod ends."""
 
+PLACEMENT = ("labels", "annotations", "gates", "affine", "pinned", "node")
+"""Fields that change when a planned pod is ungated and bound."""
+
 UNPULLED = (
     "ImagePullBackOff",
     "ErrImagePull",

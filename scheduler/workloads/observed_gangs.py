@@ -192,10 +192,10 @@ class ObservedGang:
         return self.gang is not None and not (self.missing or self.waiting_for or self.problem)
 
     def with_progress(self, newer: Mapping[str, pods.Pod]) -> "ObservedGang":
-        """Return the gang with the `pods.STATUS` of some of its pods, by UID."""
+        """Return the gang with the `pods.STATUS` and `pods.PLACEMENT` of some of its pods, by UID."""
 
         def renewed(member: Member) -> Member:
-            fresh = {name: getattr(newer[member.pod.uid], name) for name in pods.STATUS}
+            fresh = {name: getattr(newer[member.pod.uid], name) for name in (*pods.STATUS, *pods.PLACEMENT)}
             return replace(member, pod=replace(member.pod, **fresh))
 
         return replace(self, members=tuple(renewed(each) if each.pod.uid in newer else each for each in self.members))

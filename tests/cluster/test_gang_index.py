@@ -125,5 +125,6 @@ def test_nothing_is_kept_of_pods_that_are_gone() -> None:
     index.change(mirror.Change("pods", ("ml", "w"), POD, None))
     index.dirty.clear()
     assert {name: kept for name in gang_index.GangIndex.__slots__ if (kept := getattr(index, name))}.keys() == {
-        "objects"
+        "objects",
+        "progress",
     }

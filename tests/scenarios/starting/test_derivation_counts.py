@@ -1,0 +1,92 @@
+"""How often a gang is derived and reconciled when every event of a watch comes by itself."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from scheduler.cluster import plan_progress
+from scheduler.workloads import derivations
+from tests.support import scenarios, towns
+from tests.testbed.embedded import watches
+
+LAG_S = 0.02
+
+
+@pytest.fixture
+def derived(monkeypatch: pytest.MonkeyPatch) -> list[derivations.Derivation]:
+    """Slow the watches down, and collect all derivations."""
+    events, derive, made = watches.Watch.events, derivations.derive, []
+
+    async def one_by_one(watch: watches.Watch) -> AsyncIterator[Any]:
+        async for event in events(watch):
+            await asyncio.sleep(LAG_S)
+            yield event
+
+    def collected(*args: Any) -> derivations.Derivation:
+        made.append(derive(*args))
+        return made[-1]
+
+    monkeypatch.setattr(watches.Watch, "events", one_by_one)
+    monkeypatch.setattr(derivations, "derive", collected)
+    return made
+
+
+def bound(derivation: derivations.Derivation) -> int:
+    return sum(bool(pod.node) for pod in derivation.members)
+
+
+@pytest.mark.parametrize(("kind", "size"), [("bare", 1), ("job", 4), ("job", 8)])
+def test_a_plan_costs_two_derivations_whatever_its_size(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation], kind: str, size: int
+) -> None:
+    async def play(town: towns.Town) -> None:
+        town.submit(towns.Gang("train", kind, size, 1))
+        await asyncio.sleep(600)
+        planned = next(turn for turn, each in enumerate(derived, 1) if each.stages[0].complete)
+        assert planned <= 2 * size, "once for each pod, and once for its claim"
+        assert len(derived) - planned <= 2 and bound(derived[-1]) == size
+        assert town.home.scheduler is not None and town.home.scheduler.loop is not None
+        index = town.home.scheduler.loop.known.gangs
+        assert len(index.derived) == 1
+        town.end("train")
+        await asyncio.sleep(60)
+        assert not index.derived
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+def test_a_gang_that_waits_is_not_derived_for_timers_or_other_gangs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation]
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in ("runs", "waits"):
+            town.submit(towns.Gang(name, "job", 2, 4))
+            await asyncio.sleep(5)
+        derived.clear()
+        await asyncio.sleep(600)
+        assert scenarios.running(town) == {"runs"} and not derived
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+def test_a_pod_that_is_never_bound_defers_its_gang_only_briefly(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation]
+) -> None:
+    async def play(town: towns.Town) -> None:
+        bind = town.server.controllers._bind
+        monkeypatch.setattr(town.server.controllers, "_bind", lambda _: "")
+        town.submit(towns.Gang("train", "job", 4, 1))
+        await asyncio.sleep(3)
+        for pod in town.pods()[:3]:
+            bind(pod)
+        await asyncio.sleep(plan_progress.DEFER_S / 2)
+        assert town.home.scheduler is not None and town.home.scheduler.loop is not None
+        [gang] = town.home.scheduler.loop.tracked.values()
+        assert sum(bool(member.pod.node) for member in gang.workload.members) == 3 and bound(derived[-1]) == 0
+        await asyncio.sleep(plan_progress.DEFER_S)
+        assert bound(derived[-1]) == 3
+
+    scenarios.run(tmp_path, monkeypatch, play)
