@@ -29,11 +29,13 @@ class RequestError(ValueError):
     ----------
     passing : bool
         The request itself is fine, and the cluster lacks something (a class, a device) that may still come.
+    unsuited : bool
+        No published device suits the request, or one of its alternatives.
     """
 
-    def __init__(self, where: str, problem: str, passing: bool = False) -> None:
+    def __init__(self, where: str, problem: str, passing: bool = False, unsuited: bool = False) -> None:
         super().__init__(f"{where}: {problem}")
-        self.passing = passing
+        self.where, self.problem, self.passing, self.unsuited = where, problem, passing, unsuited
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,20 +145,24 @@ def _choices(name: str, request: claims.Request, classes: Classes, catalog: devi
     if not request.alternatives:
         return exact_choices(name, request, classes, catalog)
     possible: list[Need] = []
-    lacking: list[str] = []
+    lacking: dict[str, RequestError] = {}
     for alternative in request.alternatives:
         try:
             choices = exact_choices(name, alternative, classes, catalog)
         except RequestError as error:
             if not (error.passing or possible):
                 raise
-            lacking.append(f"; {str(error).removeprefix(place(name, ''))}")
+            lacking[alternative.name] = error
             continue
         possible += [need for need in choices if catalog.match(need.wanted).most >= need.count]
     if not possible:
         tried = ", ".join(alternative.name for alternative in request.alternatives)
-        problem = f"no node of the cluster can serve any of {tried}{''.join(lacking)}"
-        raise RequestError(place(name, request.name), problem, passing=True)
+        why = "".join(f"; {alternative}: {error.problem}" for alternative, error in lacking.items())
+        problem, unsuited = (
+            f"no node of the cluster can serve any of {tried}{why}",
+            any(each.unsuited for each in lacking.values()),
+        )
+        raise RequestError(place(name, request.name), problem, passing=True, unsuited=unsuited)
     return tuple(possible)
 
 
@@ -300,7 +306,7 @@ def _check_capacity(
     if any(catalog.match(replace(wanted, capacity=())).devices):
         amounts = ", ".join(f"{name}: {text}" for name, text in request.capacity if name in dict(wanted.capacity))
         problem = f"{UNSUITED} and can also give capacity.requests {{{amounts}}}; ask for less, or leave that out"
-        raise RequestError(where, problem, passing=True)
+        raise RequestError(where, problem, passing=True, unsuited=True)
 
 
 def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only: bool = True) -> tuple[Need, ...]:
@@ -382,7 +388,7 @@ def _meaning(
     if not suit:
         none = not any(shape.devices for shape in catalog.shapes)
         why = ": no node publishes any; does the driver run on the GPU nodes?" if none else ""
-        raise RequestError(where, f"{UNSUITED}{why}", passing=True)
+        raise RequestError(where, f"{UNSUITED}{why}", passing=True, unsuited=True)
     kinds = sorted({device.kind for device in suit})
     if len(kinds) > 1:
         raise RequestError(

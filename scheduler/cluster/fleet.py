@@ -120,6 +120,8 @@ class Compiled:
         GPUs that a taint keeps off, whole or in part, on nodes that are open.
     closed_gpus_at : tuple of (node, reason)
         Each of these GPUs.
+    withdrawn, flawed : frozenset of str
+        The closed nodes whose slices are all gone, and those whose slices can't be read.
     """
 
     scoring: scorings.Scoring
@@ -131,6 +133,8 @@ class Compiled:
     entrances: Mapping[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     closed_gpus: Mapping[str, int] = field(default_factory=dict)
     closed_gpus_at: tuple[tuple[str, str], ...] = ()
+    withdrawn: frozenset[str] = frozenset()
+    flawed: frozenset[str] = frozenset()
 
     def closes(self, node: str, pod: node_admission.Admission) -> bool:
         """Return whether nothing new can start on a node, not even a pod with these tolerations."""
@@ -205,7 +209,7 @@ class Fleet:
     _orders: dict[str, LevelOrder] = field(default_factory=dict)
     _machines: dict[str, NodeDevices] = field(default_factory=dict)
     _whole: dict[str, NodeDevices] = field(default_factory=dict)
-    _gaps: dict[str, str] = field(default_factory=dict)
+    _gaps: dict[str, str | None] = field(default_factory=dict)  # why slices can't be read; None where all are gone
     _problems: dict[str, str] = field(default_factory=dict)
     _templates: dict[tuple[object, ...], NodeTopology] = field(default_factory=dict)
     _catalog: device_catalog.Catalog | None = None
@@ -301,6 +305,7 @@ class Fleet:
         closed = self._closed()
         barred = {(name, gpu): taint for name, device, taint in tainted for gpu in self._gpus(name, device)}
         reasons = dict(self._partly_closed()) | {gpu: _in_words(taint) for gpu, taint in barred.items()}
+        gaps = {name: gap for name, gap in self._gaps.items() if not self._nodes[name].away}
         gpus_at = tuple((name, reason) for (name, _), reason in reasons.items() if name not in closed)
         return Compiled(
             scoring=ready,
@@ -316,6 +321,8 @@ class Fleet:
             spellings=levels.spellings(self._places.named),
             closed_gpus=Counter(reason for _, reason in gpus_at),
             closed_gpus_at=gpus_at,
+            withdrawn=frozenset(name for name, error in gaps.items() if error is None),
+            flawed=frozenset(name for name, error in gaps.items() if error is not None),
         )
 
     def device_taints(self, node: str, device: str) -> tuple[node_admission.Taint, ...]:
@@ -350,7 +357,7 @@ class Fleet:
     def lacks_driver(self, name: str) -> bool:
         """Return whether a node of the fleet publishes no devices, as of the last `compile`."""
         machine = self.machine(name)
-        return machine is not None and (not machine.driver or self._gaps.get(name) == WITHDRAWN)
+        return machine is not None and (not machine.driver or self._gaps.get(name, "") is None)
 
     def binding_conditions(self, row: claims.Allocation) -> Mapping[str, Any]:
         """Return the fields of a device that say what its driver has to do before a pod can use it; none for most."""
@@ -561,11 +568,11 @@ class Fleet:
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             if last is None:
                 raise
-            self._gaps[node.name] = f"{FLAWED}: {error}"
+            self._gaps[node.name] = str(error)
             return on_node(last, node, self._labels, opened)
         best = max(pools, key=lambda pool: len(pool.topology.gpus), default=plugged(node))
         if last is not None and not best.driver and not best.topology.gpus:
-            self._gaps[node.name] = WITHDRAWN
+            self._gaps[node.name] = None
             return on_node(last, node, self._labels, opened)
         if best.driver:
             if last is not None and last.identities != best.identities:
@@ -655,7 +662,8 @@ class Fleet:
         """Return why nothing can start on some nodes."""
         nodes_of = ((name, self._nodes[name]) for name in sorted(self._machines))
         reasons = {name: nodes.closed(node, nodes.opened(node, self._tolerations)) for name, node in nodes_of}
-        gaps = {name: gap for name, gap in self._gaps.items() if not self._nodes[name].away}
+        there = ((name, error) for name, error in self._gaps.items() if not self._nodes[name].away)
+        gaps = {name: WITHDRAWN if error is None else f"{FLAWED}: {error}" for name, error in there}
         return {name: reason for name, reason in (reasons | gaps).items() if reason}
 
     def _tainted(self) -> Iterator[tuple[str, str, resource_slices.DeviceTaint]]:

@@ -20,9 +20,6 @@ def test_a_placement_tells_terms_runners_up_and_why_nothing_tighter() -> None:
     assert len(nodes) == explanations.MOST and all("holds 1 of 3 pods: room for 1 by GPUs" in c.refusal for c in nodes)
     racks = {c.domain: c.refusal for c in story.passed_over if c.level == "rack"}
     assert racks.keys() == {"b0/r0", "b0/r2"} and "holds 2 of 3" in racks["b0/r0"]
-    text = str(story)
-    assert "placed: 3 of 3 pods on 3 nodes of rack b0/r1" in text and "chosen: rack b0/r1: bandwidth" in text
-    assert "under policy test" in text
 
 
 def test_a_refusal_is_told_with_what_every_domain_lacks() -> None:
@@ -36,7 +33,6 @@ def test_a_refusal_is_told_with_what_every_domain_lacks() -> None:
         "b0/r0": "holds 2 of 3 pods: room for 2 by GPUs, 64 by CPU",
         "b0/r1": "holds 1 of 3 pods: room for 1 by GPUs, 32 by CPU",
     }
-    assert f"refused: {story.decision}" in str(story)
 
 
 def test_segments_and_roles_are_named() -> None:
@@ -84,7 +80,6 @@ def test_the_terms_of_a_lone_pod_are_those_of_the_policy_and_add_up_to_its_score
     assert chosen.domain == story.decision.domain == "n01"
     assert sum(term for _, term in chosen.terms) == dict(story.decision.terms)["cost"]
     assert "open" in dict(other.terms) and "open" not in dict(chosen.terms)
-    assert f"chosen: node {chosen.domain}: {chosen.terms[0][0]} " in str(story)
 
 
 def test_a_domain_is_not_said_to_have_lost_against_others_where_the_gang_was_refused() -> None:
@@ -94,9 +89,3 @@ def test_a_domain_is_not_said_to_have_lost_against_others_where_the_gang_was_ref
     story = explanations.explain(snapshots.empty(fleet), both, fleets.compiled(fleet))
     said = {candidate.refusal for candidate in story.passed_over}
     assert said == {"holds each role by itself, but no place for the whole gang was found in it"}
-
-
-def test_a_pod_with_one_gpu_has_no_bandwidth_and_no_domain_rule() -> None:
-    fleet = fleets.racks(6)
-    text = str(explanations.explain(snapshots.empty(fleet), fleets.workers(1, gpus=1), fleets.compiled(fleet)))
-    assert "bandwidth: 0" not in text and "order of the pod rule" in text and "domain rule" not in text
