@@ -71,8 +71,9 @@ def _wrap(module: ModuleType, path: str, renamed: dict[str, str]) -> None:
     member = inspect.getattr_static(holder, name)
     decorator = type(member) if isinstance(member, staticmethod | classmethod) else None
     function = member.__func__ if decorator else member
-    for old in [old for old, new in renamed.items() if new == removed_parameters.IGNORED]:
-        function = removed_parameters.accept(function, old.split(", "))
+    positional = removed_parameters.IGNORED, removed_parameters.POSITIONAL_ATTRIBUTE
+    for old in [old for old, new in renamed.items() if new in positional]:
+        function = removed_parameters.accept(function, old.split(", "), renamed[old] != removed_parameters.IGNORED)
         del renamed[old]
     for old in [old for old, new in renamed.items() if former_names.is_path(new)]:
         function = resolve(renamed.pop(old))(function)

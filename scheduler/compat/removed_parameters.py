@@ -12,10 +12,14 @@ from typing import Any
 
 IGNORED = "ignored"
 ATTRIBUTE = "attribute"
+POSITIONAL_ATTRIBUTE = "attribute by position"
 
 
-def accept(function: Callable[..., Any], removed: Sequence[str]) -> Callable[..., Any]:
-    """Return a function that also takes some removed parameters, by name or in their former positions."""
+def accept(function: Callable[..., Any], removed: Sequence[str], assigns: bool = False) -> Callable[..., Any]:
+    """Return a function that also takes some removed parameters, by name or in their former positions.
+
+    If it `assigns`, it is a constructor, and sets them as attributes.
+    """
     signature = inspect.signature(function)
     today = list(signature.parameters.values())
     first = sum(each.kind is not each.KEYWORD_ONLY for each in today)
@@ -27,11 +31,14 @@ def accept(function: Callable[..., Any], removed: Sequence[str]) -> Callable[...
         if len(args) <= first and gone.isdisjoint(kwargs):
             return function(*args, **kwargs)
         given = former.bind(*args, **kwargs).arguments
-        for name in gone & given.keys():
+        for name in () if assigns else gone & given.keys():
             owner = function.__qualname__.removesuffix(".__init__")
             warnings.warn(f"{owner} ignores {name} and follows today's rules", DeprecationWarning, stacklevel=2)
         kwargs |= dict(zip(later, args[first:], strict=False))
-        return function(*args[:first], **{name: value for name, value in kwargs.items() if name not in gone})
+        result = function(*args[:first], **{name: value for name, value in kwargs.items() if name not in gone})
+        for name in (name for name in removed if assigns and name in gone and name in given):
+            setattr(args[0], name, given[name])
+        return result
 
     kind = inspect.Parameter.POSITIONAL_OR_KEYWORD
     between = [inspect.Parameter(name, kind, default=None) for name in removed]

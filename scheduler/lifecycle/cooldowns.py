@@ -1,6 +1,5 @@
 """Volcano's cooldown: a pod that has just started is not evicted for others, and so neither is its gang."""
 
-import time
 from collections.abc import Iterable
 
 from scheduler.common.apiserver import timestamps
@@ -13,11 +12,6 @@ from scheduler.workloads.operators import batch_pod_groups
 def ends_at(workload: observed_gangs.ObservedGang) -> float:
     """Return the time of the wall clock at which the last cooldown of a gang's pods ends; 0 where they have none."""
     return max(_ends(member.pod for member in workload.members), default=0.0)
-
-
-def left_s(workload: observed_gangs.ObservedGang) -> float:
-    """Return what is left of a gang's cooldown; 0 for nothing."""
-    return max(0.0, ends_at(workload) - time.time())
 
 
 def _ends(members: Iterable[pods.Pod]) -> Iterable[float]:

@@ -4,8 +4,7 @@ A kubelet that does not answer ends no pod: it stays for days, with its devices,
 """
 
 import math
-import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from scheduler.cluster import mirror, world
@@ -58,6 +57,7 @@ class OverduePods:
     _ending: set[mirror.Key] = field(default_factory=set)
     _late: dict[mirror.Key, str] = field(default_factory=dict)
     hanging: frozenset[str] = frozenset()
+    wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def __post_init__(self) -> None:
         for change in self.known.present("pods"):
@@ -79,7 +79,7 @@ class OverduePods:
         before, self._late, self.next_due = self._late, {}, math.inf
         for key in sorted(self._ending):
             pod = self.known.store["pods"][key]
-            left_s = timestamps.seconds(pod.ends) + LATE_S - time.time()
+            left_s = timestamps.seconds(pod.ends) + LATE_S - self.wall_clock()
             if left_s > 0:
                 self.next_due = min(self.next_due, now + left_s)
             else:
@@ -102,7 +102,7 @@ class OverduePods:
             for kin in self._kin(pod) if node is not None and node.ready else ():
                 alike.setdefault(kin, []).append(pod)
         left_s = {
-            kin: max(timestamps.seconds(pod.ends) for pod in late) + ALIKE_S - time.time()
+            kin: max(timestamps.seconds(pod.ends) for pod in late) + ALIKE_S - self.wall_clock()
             for kin, late in alike.items()
             if len({pod.node for pod in late}) > 1
         }
@@ -113,6 +113,10 @@ class OverduePods:
         """Return the gang and the owner of a pod."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name))
         return [kin for kin in (identity.key if identity else "", pod.owner.uid) if kin]
+
+    def any_of(self, members: Iterable[pods.Pod]) -> bool:
+        """Return whether one of some pods should have ended."""
+        return bool(self._late) and any((pod.namespace, pod.name) in self._late for pod in members)
 
     def text(self, members: Iterable[pods.Pod] | None = None) -> str:
         """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""

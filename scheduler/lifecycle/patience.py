@@ -30,8 +30,14 @@ REMAKE_S = 20.0
 ENDING_S = 5.0
 """Pods whose owner was deleted or suspended go within moments; whatever still ends after that keeps only its own devices."""
 
+RENEW_S = 30.0
+"""A gang that runs without all its pods learns after this what it lacks by now: each renewal costs a search."""
+
 LOOK_S = 1.0
 """A gang of which no pod is left for a moment is looked at so often."""
+
+BIND_S, INCOMPLETE_S, RESPAWN_S = 300.0, 30.0, 120.0
+"""The defaults of `Patience`."""
 
 
 @dataclass(frozen=True, slots=True)

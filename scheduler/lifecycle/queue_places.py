@@ -4,8 +4,7 @@ The age of its pods does not tell it: an evicted gang keeps its place and gets n
 """
 
 import math
-import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver import timestamps
@@ -62,6 +61,7 @@ class QueuePlaces:
     _last_us: int = 0
     _last_lone_us: int = 0
     _unrecorded: int = 0
+    wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def restore(self, recorded: Mapping[str, tuple[float, frozenset[str], float | None]], until: float) -> None:
         """Keep the places on the records of an earlier leader, each with their owners, for gangs that come until some time."""
@@ -94,7 +94,7 @@ class QueuePlaces:
 
     def _next(self, lone: bool) -> int:
         """Return the place of a gang or a lone pod that comes now."""
-        second_us = int(time.time()) * MICROS
+        second_us = int(self.wall_clock()) * MICROS
         if not lone or self._last_us >= second_us + MICROS:  # a clock was ahead
             self._last_us = max(self._last_us + 1, second_us)
             return self._last_us
@@ -128,7 +128,7 @@ class QueuePlaces:
 
     def waited_s(self, key: str) -> float:
         """Return how long ago a gang was queued."""
-        return max(0.0, time.time() - self.since_s(key))
+        return max(0.0, self.wall_clock() - self.since_s(key))
 
 
 def by_age_s(created: str) -> float:

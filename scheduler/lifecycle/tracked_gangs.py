@@ -1,17 +1,18 @@
 """A gang as the control loop tracks it: what the cluster shows, what the machine let it hold, and how far the writing is.
 
-Only the methods here change the state. `check` says which combinations of fields are legal.
+`check` says which combinations of fields are legal.
 """
 
-import asyncio
 import contextlib
 import math
 from collections.abc import Container, Iterator
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
+from typing import Protocol, TypeVar
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.objects import pods
+from scheduler.lifecycle import gang_phases
+from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, plans, recreated_owners
@@ -35,6 +36,17 @@ class State(Enum):
 
 PLANNED = frozenset({State.WRITING, State.RUNNING})
 """States with a plan."""
+
+
+AnyPhase = TypeVar("AnyPhase", bound=gang_phases.Phase)
+
+
+class WriteTask(Protocol):
+    """The task that writes a plan."""
+
+    def done(self) -> bool: ...
+
+    def cancel(self) -> bool: ...
 
 
 class IllegalState(AssertionError):
@@ -91,24 +103,8 @@ class TrackedGang:
         Whether it has a GangPlacement.
     complete_at : float or None
         When all its pods and claims were there first; seconds since 1970.
-    incomplete_since : float or None
-        Since when pods or claims are missing; by the loop's clock.
-    unplaced_since : float or None
-        Since when the successors of lost pods are there and can't have the devices of those.
-    stale_since : float or None
-        Since when a gang with a grace period runs below its minimum.
-    grace_until : float
-        When that period ends.
-    unserved_since : float or None
-        Since when it can't be planned because something is not there.
-    gone_since : float or None
-        Since when an evicted gang has no pods at all.
-    released_at : float or None
-        When its pods were released; None once all of them are bound.
     ran_together : frozenset of str
         Its pods, by UID, when all that were released last had their nodes.
-    unexplained_since : float
-        Since when released pods that had a known cause for not being bound have none; infinite while they have one.
     lacks_nodes_since : float or None
         Since when it waits for room that more nodes would give.
     shown_at : float
@@ -125,12 +121,6 @@ class TrackedGang:
         UIDs of the pods whose devices another gang has got, while the others run on.
     owners : Owners
         Those for whose pods it has its devices; kept when they are gone.
-    driverless_since : float
-        Since when bound pods of it wait for the driver of their node; infinite while none does.
-    stranded_since : dict of UID to float
-        Since when released pods of it hold their devices in vain: they are pinned to nodes that do not take them.
-    preparing_since : dict of UID to float
-        Since when bound pods of it are known to lack their sandboxes.
     nodeless : frozenset of str
         UIDs of the pods that it has lost with their nodes, and that may come back with these.
     reason, offer
@@ -138,6 +128,11 @@ class TrackedGang:
     """
 
     workload: observed_gangs.ObservedGang
+    _: KW_ONLY
+    phase: gang_phases.Phase = field(default_factory=gang_phases.New)
+    binding: gang_phases.Binding | None = None
+    startup: gang_phases.Startup = field(default_factory=gang_phases.Startup)
+    recovery: gang_phases.Recovery = field(default_factory=gang_phases.Recovery)
     state: State = State.NEW
     placement: placements.Placement | None = None
     plan: plans.Plan | None = None
@@ -149,7 +144,7 @@ class TrackedGang:
     said: str = ""
     said_of: frozenset[str] = frozenset()
     told_of_wait: frozenset[str] = frozenset()
-    follows_bound: bool = field(default=False, kw_only=True)
+    follows_bound: bool = False
     lone: bool = False
     renamed: bool = False
     invalid: bool = False
@@ -160,15 +155,8 @@ class TrackedGang:
     stays_near: bool = field(default=True, init=False)
     recorded: bool = False
     complete_at: float | None = None
-    incomplete_since: float | None = None
-    unplaced_since: float | None = None
-    stale_since: float | None = None
-    grace_until: float = -math.inf
-    unserved_since: float | None = None
-    gone_since: float | None = None
-    released_at: float | None = None
     lacks_nodes_since: float | None = None
-    task: asyncio.Task[None] | None = None
+    task: WriteTask | None = None
     unwritten: bool = False
     avoided: str = ""
     tried_at: float = 0.0
@@ -178,13 +166,9 @@ class TrackedGang:
     reason: str = ""
     offer: JsonDict | None = None
     promised: str = ""
-    unexplained_since: float = -math.inf
-    driverless_since: float = math.inf
-    nodeless: frozenset[str] = field(default=frozenset(), kw_only=True)
-    stranded_since: dict[str, float] = field(default_factory=dict)
-    preparing_since: dict[str, float] = field(default_factory=dict, kw_only=True)
-    last_pod: pods.Pod | None = field(default=None, kw_only=True)
-    ran_together: frozenset[str] = field(default=frozenset(), kw_only=True)
+    nodeless: frozenset[str] = frozenset()
+    last_pod: Pod | None = None
+    ran_together: frozenset[str] = frozenset()
 
     @property
     def key(self) -> str:
@@ -193,8 +177,23 @@ class TrackedGang:
 
     @property
     def uids(self) -> tuple[str, ...]:
-        """Return its pods by rank."""
+        """Return the UIDs of its pods by rank."""
         return tuple(member.pod.uid for member in self.workload.members)
+
+    @property
+    def pods(self) -> list[Pod]:
+        """Return its pods by rank."""
+        return [member.pod for member in self.workload.members]
+
+    @property
+    def planned_pods(self) -> tuple[plans.PlannedPod, ...]:
+        """Return the pods of its plan; none without one."""
+        return self.plan.pods if self.plan else ()
+
+    @property
+    def planned(self) -> set[str]:
+        """Return their UIDs."""
+        return {pod.uid for pod in self.planned_pods}
 
     @property
     def settled(self) -> bool:
@@ -232,11 +231,21 @@ class TrackedGang:
             "a gang that waits or is rejected holds nothing": not placed or self.state in PLANNED | {State.RESERVED},
             "a reserved gang has a placement": placed or self.state is not State.RESERVED,
             "only a rejected gang is invalid": not self.invalid or self.state is State.REJECTED,
-            "only a running gang has released pods that are not bound": self.released_at is None or planned,
+            "only a running gang has released pods that are not bound": self.binding is None or planned,
         }
         broken = [rule for rule, kept in legal.items() if not kept]
         if broken:
             raise IllegalState(f"gang {self.key} is {self.state.value}: {'; '.join(broken)}")
+
+    def enter(self, kind: type[AnyPhase]) -> AnyPhase:
+        """Be in a phase, and return it. Its timers run on if the gang is in it already."""
+        before = self.phase
+        if isinstance(before, kind):
+            return before
+        phase = self.phase = kind()
+        if isinstance(before, gang_phases.Degraded) and isinstance(phase, gang_phases.Degraded):
+            phase.incomplete_since = before.incomplete_since
+        return phase
 
     # What the cluster shows.
 
@@ -245,23 +254,22 @@ class TrackedGang:
 
         What was said of pods that are all gone is said again of the next ones.
         """
+        self._take(workload)
+        self.phase.observe(workload)
+
+    def _take(self, workload: observed_gangs.ObservedGang) -> None:
         asked, self.workload = self.workload.gang, workload
         self.owners = {**(self.owners if self.plan is not None else {}), **recreated_owners.owners(workload)}
         if workload.members:
             self.lone = workload.lone
             self.renamed = workload.renamed
             self.last_pod = workload.members[0].pod
-            self.gone_since = None
         differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
         if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):
             self.said_of, self.said, self.lacks, differs = frozenset(), "", True, True
             self.follows_bound = False
         if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
             self.reopen()
-        if workload.complete:
-            self.incomplete_since = None
-        if not workload.problem:
-            self.unserved_since = None
 
     def has_namesake(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether an owner was deleted and made again since it was last seen.
@@ -280,90 +288,17 @@ class TrackedGang:
         staying = {member.pod.uid for member in workload.members if not (member.pod.gone or member.pod.deleting)}
         return not staying.isdisjoint(self.ranked)
 
-    def avoids(self, nodes: str, tried_at: float) -> None:
-        """Take note of nodes that are not tried for it."""
-        self.avoided, self.tried_at = nodes, tried_at
-
     @contextlib.contextmanager
     def seen_as(self, part: observed_gangs.ObservedGang) -> Iterator[None]:
         """Be only a part of the gang for the time of a decision."""
-        whole, since = self.workload, self.incomplete_since
-        self.see(part)
+        whole = self.workload
+        self._take(part)
+        if isinstance(self.phase, gang_phases.Invalid) and not part.problem:
+            self.phase.since = None  # what the other pods name gets its time to appear anew
         try:
             yield
         finally:
-            self.see(whole)
-            self.incomplete_since = since
-
-    def completed(self, at: float) -> bool:
-        """All pods and claims are there; return whether they are for the first time."""
-        first = self.complete_at is None
-        if first:
-            self.complete_at = at
-        return first
-
-    def misses_pods(self, now: float) -> float:
-        """Pods or claims are missing; return since when."""
-        if self.incomplete_since is None:
-            self.incomplete_since = now
-        return self.incomplete_since
-
-    def misses_places(self, now: float) -> float:
-        """Pods are there that can't have the devices of those before them; return since when."""
-        if self.unplaced_since is None:
-            self.unplaced_since = now
-        return self.unplaced_since
-
-    def is_stale(self, grace_s: float, now: float) -> None:
-        """It runs below its minimum, and may not be evicted for that for some time."""
-        if self.stale_since is None:
-            self.stale_since = now
-        self.grace_until = self.stale_since + grace_s
-
-    def needs_no_grace(self) -> None:
-        """It has its minimum, or no grace period that ends."""
-        self.stale_since, self.grace_until = None, -math.inf
-
-    def misses_objects(self, now: float) -> float:
-        """Something is not there that a pod asks for; return since when."""
-        if self.unserved_since is None:
-            self.unserved_since = now
-        return self.unserved_since
-
-    def lacks_driver(self, lacks: bool, now: float) -> float:
-        """Take note of whether bound pods wait for their driver; return since when they do."""
-        self.driverless_since = min(self.driverless_since, now) if lacks else math.inf
-        return self.driverless_since
-
-    def strands(self, uids: list[str], now: float) -> None:
-        """Take note of which released pods are pinned to nodes that do not take them."""
-        self.stranded_since = {uid: self.stranded_since.get(uid, now) for uid in uids}
-
-    def prepares(self, now: float, patience_s: float) -> float:
-        """Take note of which bound pods lack their sandboxes; return when the next one has done so for too long."""
-        lacking = (each.pod.uid for each in self.workload.members if each.pod.unprepared)
-        self.preparing_since = {uid: self.preparing_since.get(uid, now) for uid in lacking}
-        due = (since + patience_s for since in self.preparing_since.values())
-        return min((at for at in due if at > now), default=math.inf)
-
-    def vanishes(self, now: float) -> float:
-        """No pod is left; return since when."""
-        if self.gone_since is None:
-            self.gone_since = now
-        return self.gone_since
-
-    def waits_for_lost(self, submitted: bool) -> bool:
-        """Return whether a gang without a plan waits for what it had; `submitted` if the machine knows it."""
-        self.lacks = submitted and self.complete_at is not None
-        return self.lacks
-
-    def runs_short(self) -> None:
-        """Wait for pods while others run."""
-        self.lacks = True
-
-    def may_grow(self, refusal: str) -> None:
-        """Take note of why there is no room for more pods, "" if there is."""
-        self.growth = refusal
+            self._take(whole)
 
     def regained(self) -> bool:
         """All pods and claims are there; return whether it waited for one."""
@@ -375,22 +310,14 @@ class TrackedGang:
         """Keep devices for a Workload of Kueue whose pods do not exist yet."""
         self.reserver = self.promised = workload_uid
 
-    def runs_for(self, workload_uid: str) -> None:
-        """Be the gang of a Workload of Kueue that was admitted earlier."""
-        self.promised = workload_uid
-
     def end_reservation(self) -> str:
         """Be a gang like any other; return the UID of the Workload for which devices were kept, "" for none."""
         reserver, self.reserver = self.reserver, ""
         return reserver
 
-    def bound(self) -> None:
-        """All released pods have their nodes, or those without are given up."""
-        self.released_at = None
-
     def runs(self) -> None:
         """All released pods have their nodes: later ones join work that is under way."""
-        self.bound()
+        self.binding = None
         self.ran_together = frozenset(member.pod.uid for member in self.workload.members if member.pod.node)
 
     @property
@@ -411,10 +338,6 @@ class TrackedGang:
         self.lacks_nodes_since = None
         if self.plan is None:
             self.state = State.RESERVED
-
-    def holds(self, placement: placements.Placement) -> None:
-        """Take the devices as the machine counts them: of a plan that was adopted, or in another fleet."""
-        self.placement = placement
 
     def waits(self) -> None:
         """Hold nothing and wait; a gang with a plan keeps what it has while it waits for more."""
@@ -471,15 +394,11 @@ class TrackedGang:
         self._plan(plan, self.state if self.state in PLANNED else State.RUNNING)
         self.evicted_at = None
 
-    def written_by(self, task: asyncio.Task[None]) -> None:
-        """Have a task write the plan, or the rest of it."""
-        self.task = task
-
     def released(self, now: float) -> None:
         """All pods were released."""
         self.state = State.RUNNING
         self.failures = 0
-        self.released_at = now
+        self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
 
     def write_failed(self, stands: plans.Plan | None, now: float, begun: bool = False) -> None:
         """A write failed; `stands` is what still is in force, `begun` whether that is the plan that was not written whole."""
@@ -487,7 +406,9 @@ class TrackedGang:
         if begun:
             self.plan = stands
             self.state = State.WRITING
-            self.released_at = self.released_at or now  # from then on `bindings` bounds how long it may take
+            self.binding = self.binding or gang_phases.Binding(
+                now
+            )  # from then on `bindings` bounds how long it may take
         else:
             self._falls_back(stands)
 
@@ -499,7 +420,7 @@ class TrackedGang:
     def _falls_back(self, stands: plans.Plan | None) -> None:
         self.plan = stands
         if stands is None:
-            self.released_at = None
+            self.binding = None
             self.waits()
         else:
             self.state = State.RUNNING
@@ -513,7 +434,7 @@ class TrackedGang:
         retry : bool
             Pods whose devices could not be written have none.
         """
-        written = {pod.uid for pod in self.plan.pods} if retry and self.plan else set(self.ranked)
+        written = self.planned if retry and self.plan else set(self.ranked)
         ranks = {uid: rank for rank, uid in enumerate(self.ranked) if uid in written}
         return tuple(ranks.get(uid, -1) for uid in uids)
 
@@ -522,7 +443,7 @@ class TrackedGang:
 
         Those are devices of pods that are no members any more and still run, and with `retry` those that could not be written.
         """
-        written = {pod.uid for pod in self.plan.pods} if self.plan else set()
+        written = self.planned
         return tuple(
             rank
             for rank, uid in enumerate(self.ranked)
@@ -542,18 +463,10 @@ class TrackedGang:
         lost = (grant for grant, uid in zip(grants, self.ranked, strict=False) if uid not in alive)
         return tuple(lost) if self.lacks else ()
 
-    def ranks(self, uids: tuple[str, ...]) -> None:
-        """Take the ranks that the pods have in the machine's holding by now."""
-        self.ranked = uids
-
-    def loses_nodes(self, uids: frozenset[str]) -> None:
-        """Take the pods that may come back with their nodes."""
-        self.nodeless = uids
-
     def adopted(self, plan: plans.Plan, now: float, gated: bool) -> None:
         """Take over what an earlier leader, or kube-scheduler, wrote; `gated` if a pod was not released yet."""
         self._plan(plan, State.WRITING if gated else State.RUNNING)
-        self.released_at = now
+        self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
         members = [member.pod for member in self.workload.members if not member.pod.gone]
         came = min((pod.created for pod in members if not pod.node), default="")
         self.ran_together |= {pod.uid for pod in members if pod.started and (not came or pod.started < came)}
@@ -563,14 +476,10 @@ class TrackedGang:
         self._plan(plan, State.WRITING if gated else State.RUNNING)
         self.placement = placement
 
-    def explained(self, known: bool, now: float) -> None:
-        """Note whether a cause is known for which its released pods are not bound."""
-        self.unexplained_since = math.inf if known else min(self.unexplained_since, now)
-
     def drop_plan(self) -> plans.Plan | None:
         """Have no plan in force any more, and return the last one."""
         plan, self.plan = self.plan, None
-        self.released_at = None
+        self.binding = None
         if self.state in PLANNED:
             self.reopen()
         return plan
@@ -601,18 +510,10 @@ class TrackedGang:
         """Take what the status has beside the last message."""
         self.reason, self.offer = reason, offer
 
-    def shows(self, now: float) -> None:
-        """The conditions of its pods get the last message."""
-        self.shown_at = now
-
-    def is_late(self, stays_near: bool) -> None:
-        """Other pods still have its devices; while it `stays_near`, it takes no wider place instead."""
-        self.stays_near = stays_near
-
     def announces(self) -> bool:
         """All pods of the plan were released; return whether one of them is new since the last Event about that."""
         before = self.announced
-        self.announced = frozenset(pod.uid for pod in self.plan.pods) if self.plan else frozenset()
+        self.announced = frozenset(self.planned)
         self.told_of_wait = self.announced  # the latest Event says nothing of pods that still wait
         return not self.announced <= before
 
@@ -623,7 +524,7 @@ class TrackedGang:
 
     def _plan(self, plan: plans.Plan, state: State) -> None:
         self.plan = plan
-        self.unplaced_since = None
+        self.recovery.unplaced_since = None
         self.ranked = tuple(pod.uid for pod in plan.pods)
         self.state = state
         self.invalid = False

@@ -4,10 +4,9 @@ The webhook refuses misspelt ones; this is for gangs that came past it: a policy
 """
 
 import re
-from collections.abc import Iterator, Mapping
 
 from scheduler.cluster import world
-from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views import gang_views, last_checkpoints
 from scheduler.model import annotations, names
 from scheduler.node_rules import served_pools
 from scheduler.workloads import observed_gangs, outlines, well_known
@@ -69,7 +68,11 @@ REMEDIES = (
 def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
     """Return a sentence for each annotation of the gang's pods and owners that is not read."""
     members = [member.pod for member in workload.members]
-    texts = {text for notes in annotations_of(known, workload) for text in annotations.unread(notes)}
+    texts = {
+        text
+        for notes in last_checkpoints.annotations_of(gang_views.GangView(known), workload)
+        for text in annotations.unread(notes)
+    }
     texts.update(text for pod in members for text in annotations.unread_shares(pod.annotations, pod.scheduler))
     objects = gang_views.GangView(known).object
     texts.update(served_pools.unread(members, known), labelled_groups.unread(workload, objects))
@@ -106,14 +109,3 @@ def _is_unknown_wish(key: str) -> bool:
 
 def _remedy(key: str) -> str:
     return next(remedy for pattern, remedy in REMEDIES if re.search(pattern, key))
-
-
-def annotations_of(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[Mapping[str, str]]:
-    """Yield the annotations of the gang's owners and pods."""
-    view = gang_views.GangView(known)
-    owners = {workload.owner, *(member.pod.owner for member in workload.members)}
-    for owner in owners:
-        if owner.kind in gang_views.PLURALS:
-            item = view.object(owner.kind, workload.identity.namespace, owner.name) or {}
-            yield (item.get("metadata") or {}).get("annotations") or {}
-    yield from (member.pod.annotations for member in workload.members)

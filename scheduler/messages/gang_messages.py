@@ -7,6 +7,7 @@ from collections.abc import Container, Mapping, Sequence
 from scheduler.cluster import fleet
 from scheduler.gang import capacity_search, effects
 from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import scheduler_signs
 from scheduler.messages import refusal_messages
 from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
 from scheduler.objects import pods
@@ -37,11 +38,6 @@ SPARED = {
 }
 """Why a gang leaves and not another one, by `effects.Evict.spared`."""
 
-NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its scheduling gate until there is some"
-"""Begins the condition PodScheduled of gated pods that wait for nodes; what is missing follows."""
-
-NO_NODE = "no node has room for this pod; it keeps its scheduling gate until there is some"
-"""The same for a pod by itself."""
 
 NOT_REMADE = "no controller makes them anew: apply them again, or run them by a Job"
 """Of evicted pods without an owner."""
@@ -72,12 +68,6 @@ NAMED = 6
 
 EXAMPLES = 3
 """Closed nodes that are named for each reason."""
-
-
-def no_nodes(why: str, alone: bool = False) -> str:
-    """Say in the condition PodScheduled of a gated pod that it waits for nodes; `alone` if it is all of its gang."""
-    waits = NO_NODE if alone else NO_NODES
-    return f"{waits}. {why}" if why else waits
 
 
 def older_pods(gang: tracked_gangs.TrackedGang) -> str:
@@ -294,21 +284,13 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
 
     Where that is not known, it is what kube-scheduler says itself; else `closed`, which says what else holds them up.
     """
-    reason = cause or next((pod.unbound.removesuffix(".") for pod in waiting if is_refused(pod)), closed)
+    reason = cause or next(
+        (pod.unbound.removesuffix(".") for pod in waiting if scheduler_signs.is_refused(pod)), closed
+    )
     which = _some([pod.name for pod in waiting])
     count = reasons.counted(len(waiting), "pod was released and is", "pods were released and are")
     said = f"{count} not bound after {after_s:.0f} s, {which}"
     return f"{said}: {reason}" if reason else said
-
-
-def is_refused(pod: pods.Pod) -> bool:
-    """Return whether kube-scheduler refuses to bind a released pod; what Muster wrote before is no refusal."""
-    return bool(pod.unbound) and not pod.unbound.startswith((NO_NODES, NO_NODE))
-
-
-def not_bound(refused: list[pods.Pod]) -> str:
-    """Say which released pods kube-scheduler refuses to bind, and why."""
-    return f"{unbound_count(refused)}: {refused[0].unbound}"
 
 
 def runs_without(refused: list[pods.Pod]) -> str:

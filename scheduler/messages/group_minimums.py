@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
-from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle import missing_pods, tracked_gangs
 from scheduler.model import reasons
 from scheduler.objects import pods
 from scheduler.workloads import outlines, well_known
-from scheduler.workloads.operators import linked_groups, pod_groups
+from scheduler.workloads.operators import pod_groups
 
 FIELDS = {well_known.SIGS_POD_GROUP: "spec.minMember", well_known.POD_GROUP: pod_groups.MIN_COUNT}
 
@@ -17,44 +17,20 @@ ROLLING_UPDATE = (
 """Where each revision has a PodGroup of its own, the pods of the older one do not count for the minimum."""
 
 
-def count_new(gang: tracked_gangs.TrackedGang) -> int:
-    """Return how many pods of a gang wait, and are in no plan."""
-    planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
-    members = (member.pod for member in gang.workload.members)
-    return sum(pod.uid not in planned and not (pod.node or pod.gone or pod.deleting) for pod in members)
-
-
-def lost_without_group(gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects) -> int:
-    """Return how many pods a gang has lost whose PodGroup is gone; 0 while that exists.
-
-    Nothing tells its minimum then, and an operator may make the PodGroup anew together with the successors.
-    """
-    if gang.plan is None or not _is_group_gone(gang, everyone, objects):
-        return 0
-    accounted = {pod.uid for pod in everyone if not pod.gone or outlines.has_succeeded(pod)}
-    return max(0, sum(pod.uid not in accounted for pod in gang.plan.pods) - count_new(gang))
-
-
 def failed_without_group(
     gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects
 ) -> str:
     """Say that a gang whose PodGroup is gone runs on beside a pod that has failed; "" for another one."""
     failed = sorted(pod.name for pod in everyone if pod.phase == "Failed")
-    if not failed or not _is_group_gone(gang, everyone, objects):
+    if not failed or not missing_pods.is_group_gone(gang, list(everyone), objects):
         return ""
     rest = "if its job has ended, delete the other pods, which keep their devices"
     return f"pod {failed[0]} has failed, and the gang runs on without its PodGroup, which is gone; {rest}"
 
 
-def _is_group_gone(gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    groups = (linked_groups.pod_group(pod, objects) for pod in everyone)
-    is_marked = gang.workload.identity.kind == well_known.MARKED_GROUP
-    return is_marked and any(group is not None and group.item is None for group in groups)
-
-
 def new_pods(gang: tracked_gangs.TrackedGang) -> str:
     """Say after a semicolon when the new pods of a group start that keeps the devices of lost ones; "" for none."""
-    new, when = count_new(gang), "when the others are there"
+    new, when = missing_pods.count_new(gang), "when the others are there"
     if gang.workload.identity.kind != well_known.POD_GROUP:  # kube-scheduler binds no pod of its own groups before
         when += ", or after that time"
     return f"; {reasons.counted(new, 'new pod starts', 'new pods start')} {when}" if new else ""

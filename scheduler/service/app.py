@@ -23,7 +23,6 @@ import uvicorn
 from scheduler.cluster import world
 from scheduler.common import heap
 from scheduler.common.apiserver import client, side_threads
-from scheduler.lifecycle import observers
 from scheduler.service import explanation, history
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop
@@ -31,7 +30,7 @@ from scheduler.service.metrics import meters as metering
 from scheduler.service.replica import certificates, elections, extender_answers, memory_uses, servers, terms
 from scheduler.service.tracing import context, startup
 from scheduler.web.extender_api import extenders
-from scheduler.writer import fenced_client, lease
+from scheduler.writer import fenced_client, lease, observers
 
 if TYPE_CHECKING:
     from scheduler.service.tracing import exporter

@@ -1,5 +1,6 @@
 """Whom kube-scheduler may evict for other pods, and what becomes free: for the extender's preempt verb."""
 
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
@@ -42,7 +43,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         if key not in held or not held[key].gang.preemptible or pool_replicas.is_warm(held[key], held):
             raise KeyError(key)
         workload = self.loop.tracked[key].workload
-        if cooldowns.left_s(workload):
+        if cooldowns.ends_at(workload) > time.time():
             raise KeyError(key)
         alive = [member.pod.uid for member in workload.members if not member.pod.gone]
         return answers.Holder(tuple(alive), held[key].placement.grants)
@@ -53,7 +54,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
             alive = [entry.pod for entry in workload.members if not entry.pod.gone]
             if pod in alive:
-                if workload.gang is None or not workload.gang.preemptible or cooldowns.left_s(workload):
+                if workload.gang is None or not workload.gang.preemptible or cooldowns.ends_at(workload) > time.time():
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
                 return answers.Holder(tuple(entry.uid for entry in alive), grants)

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import effects, events
-from scheduler.lifecycle import observers, timelines
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import reasons
 from scheduler.placement import placements
 from scheduler.workloads import observed_gangs
+from scheduler.writer import observers, timelines
 
 GANGS = 2000
 """Gangs of which something is remembered; the one that nothing has happened to for longest goes first."""

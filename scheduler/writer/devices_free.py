@@ -8,16 +8,15 @@ gang would run without that pod meanwhile.
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterable
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import overdue_pods
-from scheduler.model import claims, devices, nodes
+from scheduler.lifecycle.views import occupied_devices
+from scheduler.lifecycle.views.occupied_devices import Holder
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
-from scheduler.objects.claims import Claim
 from scheduler.workloads import plans
 
 WAIT_S = 90.0
@@ -28,14 +27,6 @@ LONG_S = 35.0
 
 POLL_S = 0.05
 LATE_POLL_S = 1.0
-
-
-class Holder(NamedTuple):
-    """A claim that has devices of a node, as the mirror has it."""
-
-    node: str
-    key: mirror.Key
-    claim: Claim
 
 
 async def wait(
@@ -62,22 +53,26 @@ async def wait(
     end = loop.time() + (WAIT_S if timeout_s is None else timeout_s)
     tell_at = loop.time()
     # All are looked at again once each of these has changed.
-    while holding := holders(known, new) or _in_the_way(known, new):
+    while holding := occupied_devices.holders(known, new) or _in_the_way(known, new):
         while holding := [
             holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
         ]:
             over = loop.time() >= end
             if over and (
                 timeout_s is not None
-                or not any(pod.ends and awaited_s(known, pod) > 0 for pod in _users(known, holding))
+                or not any(pod.ends and awaited_s(known, pod) > 0 for pod in occupied_devices.users(known, holding))
             ):
                 named = sorted({name for holder in holding for name in _holders_of(known, holder)})
                 what = "it has waited too long for its devices, which" if timeout_s is None else "its devices"
-                what = f"{what} are given back" if holders(known, new) else "its pods can run on their nodes"
+                what = (
+                    f"{what} are given back"
+                    if occupied_devices.holders(known, new)
+                    else "its pods can run on their nodes"
+                )
                 raise TimeoutError(f"{what} when these have ended: {', '.join(named[:3])}")
             if late is not None and (over or loop.time() >= tell_at):
                 tell_at = loop.time() + LATE_POLL_S
-                await late(_users(known, holding))
+                await late(occupied_devices.users(known, holding))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
 
 
@@ -116,67 +111,12 @@ def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -
     return sum(pod.memory_mib for pod in there) > node.memory_mib or not had.isdisjoint(wanted)
 
 
-def holders(known: world.World, new: plans.Plan) -> list[Holder]:
-    """Return the claims that have a device which a plan gives to another."""
-    own = {claim.uid for pod in new.pods for claim in pod.claims}
-    wanted: dict[str, list[claims.Allocation]] = {}
-    for pod in new.pods:
-        wanted.setdefault(pod.node, []).extend(row for claim in pod.claims for row in claim.rows)
-    others = []
-    for node, allocations in wanted.items():
-        machine = known.live.machine(node)
-        if machine is None:
-            continue
-        mine = claims.held(machine.topology, allocations)
-        there = [Holder(node, key, claim) for key, claim in known.on_pool.get(node, {}).items() if claim.uid not in own]
-        crowding = _crowding(known, allocations, there)
-        for holder in there:
-            if holder.key in crowding or overlap(mine, _held(holder.claim.rows or (), machine.topology)):
-                others.append(holder)
-    return others
-
-
-def _crowding(known: world.World, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
-    """Return the claims that have to go before some shares fit on their GPUs, beside all that stay.
-
-    Those of pods that end, where that suffices. Otherwise the deletion of pods that have to leave was not seen yet.
-    """
-    crowding: set[mirror.Key] = set()
-    for device in {row.device for row in wanted if row.share_id}:
-        taken = {holder.key: _milli(holder.claim.rows or (), device) for holder in there}
-        excess = sum(taken.values()) + _milli(wanted, device) - devices.WHOLE_GPU_MILLI
-        if excess <= 0:
-            continue
-        ending, unplanned = set(), set()
-        for holder in (holder for holder in there if taken[holder.key]):
-            users = [pod for pod in map(known.pod, known.gangs.users(holder.claim)) if pod is not None]
-            if all(pod.deleting or pod.finished for pod in users):
-                ending.add(holder.key)
-            elif not any(pod.uid in known.holders for pod in users):
-                unplanned.add(holder.key)
-        crowding |= ending if sum(taken[key] for key in ending) >= excess else ending | unplanned
-    return crowding
-
-
-def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
-    """Return what some rows have of a GPU as shares."""
-    return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
-
-
-def _users(known: world.World, holding: list[Holder]) -> list[pods.Pod]:
-    """Return the pods of some claims."""
-    keys = dict.fromkeys(key for holder in holding for key in known.gangs.users(holder.claim))
-    return [pod for pod in map(known.pod, keys) if pod is not None]
-
-
 def is_held_long(known: world.World, new: plans.Plan) -> bool:
     """Return whether a pod that has devices of the plan may take long to end."""
-    return any(pod.ends and left_s(pod) - WAIT_S > LONG_S for pod in _users(known, holders(known, new)))
-
-
-def due_s(known: world.World, new: plans.Plan) -> float:
-    """Return when the last grace period ends of the pods that have devices of the plan, from now; infinite for none."""
-    return max(map(left_s, _users(known, holders(known, new))), default=math.inf) - WAIT_S
+    return any(
+        pod.ends and left_s(pod) - WAIT_S > LONG_S
+        for pod in occupied_devices.users(known, occupied_devices.holders(known, new))
+    )
 
 
 def left_s(pod: pods.Pod) -> float:
@@ -193,22 +133,3 @@ def _holders_of(known: world.World, holder: Holder) -> list[str]:
     """Return the pods of a claim, or the claim if it has none."""
     users = [f"pod {name}" for namespace, name in known.gangs.users(holder.claim) if known.pod((namespace, name))]
     return users or [f"claim {holder.claim.key}"]
-
-
-def overlap(held: claims.AllocatedHolding, other: claims.AllocatedHolding) -> bool:
-    """Return whether two holders can't have their devices at the same time."""
-    if held.nic_mask & other.nic_mask or set(held.accelerators) & set(other.accelerators):
-        return True
-    mine, theirs = held.by_gpu, other.by_gpu
-    if any(mine[gpu] + theirs[gpu] > devices.WHOLE_GPU_MILLI for gpu in mine.keys() & theirs.keys()):
-        return True
-    cut, others_cut = {gpu for gpu, _ in held.partitions}, {gpu for gpu, _ in other.partitions}
-    if cut & theirs.keys() or others_cut & mine.keys():
-        return True
-    return any(a == b and x & y for a, x in held.partitions for b, y in other.partitions)
-
-
-def _held(allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology) -> claims.AllocatedHolding:
-    """Return what a claim has of a machine, devices that it does not publish any more left out."""
-    known = claims.published(machine)
-    return claims.held(machine, [row for row in allocated if row.pool == machine.name and row.device in known])

@@ -106,10 +106,6 @@ class GangReports:
         else:
             gang.says("")
 
-    def say_lacks(self, gang: tracked_gangs.TrackedGang, why: str = "") -> None:
-        """The gang has waited for pods or claims for long, or has lost some."""
-        self.say_short(gang, gang_messages.incomplete(gang, why))
-
     def say_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
         """The pods wait in Kueue's queue, which is no cause for a warning."""
         self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, INCOMPLETE, gang_messages.incomplete(gang, why))
@@ -294,9 +290,9 @@ class GangReports:
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Kueue asked whether a gang that runs has room for more pods."""
         text = gang_messages.grows(gang, more, refusal)
-        gang.may_grow(text if refusal else "")
+        gang.growth = text if refusal else ""
         if refusal is not None:
-            gang.runs_short()
+            gang.lacks = True
             self._say(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text)
         else:
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
@@ -307,6 +303,7 @@ class GangReports:
         text = f"the gang {state}; Muster looks after it again when node {node} publishes its devices"
         if not gang.says(text):
             return
+        log.warning("a gang is not adopted yet: devices of it are not published", gang=gang.key, node=node)
         self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
         gang.gets_record()
         self._remark(gang, gang_statuses.HIDDEN, text)

@@ -16,7 +16,6 @@ import structlog
 
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.lifecycle import observers
 from scheduler.objects.claims import Claim
 from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import (
@@ -24,6 +23,7 @@ from scheduler.writer import (
     claim_writer,
     fenced_client,
     gang_placement,
+    observers,
     placement_writer,
     pod_writer,
 )

@@ -12,13 +12,13 @@ from hypothesis import given, settings, strategies
 
 from scheduler.claims import constraints, device_assignment, pod_requests
 from scheduler.cluster import fleet
+from scheduler.lifecycle.views import occupied_devices
 from scheduler.messages import refusal_messages
 from scheduler.model import claims, gangs, reasons, requests
 from scheduler.model.machine_models import catalog
 from scheduler.objects.claims import Spec
 from scheduler.placement import engine, placements
 from scheduler.snapshot import snapshots
-from scheduler.writer import devices_free
 from tests.claims.gpu_shares import by_kube_scheduler, share, template
 from tests.claims.pod_requests import GPU, MIG, MODEL, OURS, asks, cut, named
 from tests.placement.fleets import compiled
@@ -168,8 +168,8 @@ def test_claims_are_in_each_others_way_by_what_they_have_of_each_gpu() -> None:
         rows = [claims.Allocation(GPU, "h0", f"gpu-{gpu}", "g", "id", (("milli", milli),)) for gpu, milli in shares]
         return claims.held(named("hgx-h100", "h0"), rows)
 
-    assert devices_free.overlap(held((0, 300), (0, 300)), held((0, 500)))
-    assert not devices_free.overlap(held((0, 200), (1, 800)), held((0, 500)))
+    assert occupied_devices.overlap(held((0, 300), (0, 300)), held((0, 500)))
+    assert not occupied_devices.overlap(held((0, 200), (1, 800)), held((0, 500)))
 
 
 @clocks.virtual

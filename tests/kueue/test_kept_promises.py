@@ -8,10 +8,11 @@ from types import SimpleNamespace
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
-from scheduler.lifecycle import patience, reservation_requests, tracked_gangs
+from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import gang_messages, reservation_answer
 from scheduler.model import names
+from scheduler.service.loop import reservation_requests
 from scheduler.workloads import well_known
 from tests.explain import questions
 from tests.kueue.deadlines import admitted, check_time

@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.lifecycle import patience, reservation_requests
+from scheduler.lifecycle import patience
 from scheduler.objects import kueue
+from scheduler.service.loop import reservation_requests
 from scheduler.workloads import well_known
 from tests.explain import questions
 from tests.patience import until

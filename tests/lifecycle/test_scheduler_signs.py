@@ -5,7 +5,6 @@ from dataclasses import replace
 
 from scheduler.cluster import mirror
 from scheduler.lifecycle.views import scheduler_signs
-from scheduler.messages import gang_messages
 from scheduler.objects import pods
 
 POD = pods.Pod("ml", "w", "u", "1", {}, {})
@@ -18,7 +17,7 @@ def test_a_scheduler_works_from_its_first_sign_after_a_pause() -> None:
     def changes(**fields: str) -> None:
         signs.take(mirror.Change("pods", ("ml", "w"), POD, replace(POD, **fields)))
 
-    changes(unbound=gang_messages.NO_NODES)  # Muster's own word
+    changes(unbound=scheduler_signs.NO_NODES)  # Muster's own word
     changes(phase="Failed")
     assert signs.working_since("default-scheduler", 0) == math.inf
     for now, sign in ((10, {"node": "n"}), (200, {"unbound": "0/4 nodes are available"}), (400, {"node": "n"})):

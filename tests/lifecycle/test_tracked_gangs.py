@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle import gang_phases, tracked_gangs
 from scheduler.placement import placements
 from scheduler.workloads import plans
 from tests.lifecycle.observations import ASKED, IDENTITY, seen
@@ -33,13 +33,16 @@ def released(gang: TrackedGang) -> None:
 @pytest.mark.parametrize(
     ("steps", "state"),
     [
-        ((placed, writes, released, TrackedGang.bound), "Running"),
+        ((placed, writes, released, TrackedGang.runs), "Running"),
         ((placed, writes, lambda gang: gang.write_failed(None, 6.0)), "Waiting"),
         ((placed, writes, lambda gang: gang.write_failed(PLAN, 6.0, begun=True)), "Allocating"),
         ((placed, writes, released, placed, lambda gang: gang.write_failed(PLAN, 6.0)), "Running"),
         ((placed, writes, released, lambda gang: gang.evicted(7.0)), "Waiting"),
         ((placed, TrackedGang.waits, placed), "Reserved"),
-        ((lambda gang: gang.adopted(PLAN, 5.0, gated=True), lambda gang: gang.holds(PLACEMENT)), "Allocating"),
+        (
+            (lambda gang: gang.adopted(PLAN, 5.0, gated=True), lambda gang: setattr(gang, "placement", PLACEMENT)),
+            "Allocating",
+        ),
         ((lambda gang: gang.rejected(invalid=True), lambda gang: gang.see(seen(2))), "New"),
         ((lambda gang: gang.recognised(PLAN, PLACEMENT, gated=False),), "Running"),
         ((placed, writes, released, TrackedGang.drop_plan), "New"),
@@ -65,15 +68,16 @@ def test_a_plan_that_was_begun_is_due_since_its_first_failure() -> None:
     writes(gang)
     for now in (6.0, 9.0):
         gang.write_failed(PLAN, now, begun=True)
-    assert (gang.released_at, gang.failures) == (6.0, 2)
+    assert (gang.binding.ungated_at, gang.failures) == (6.0, 2)
 
 
 def test_a_part_stands_for_the_gang_only_while_it_is_decided_about() -> None:
     gang = TrackedGang(seen(2, complete=False))
-    assert gang.misses_pods(3.0) == gang.misses_pods(4.0) == 3.0
+    phase = gang.enter(gang_phases.Incomplete)
+    assert phase.start_incomplete(3.0) == phase.start_incomplete(4.0) == 3.0
     with gang.seen_as(seen(1)):
         assert gang.uids == ("u0",)
-    assert gang.uids == ("u0", "u1") and gang.incomplete_since == 3.0
+    assert gang.uids == ("u0", "u1") and phase.incomplete_since == 3.0
 
 
 def test_a_release_is_announced_only_for_new_pods() -> None:

@@ -1,6 +1,7 @@
 """Calls that programs made between two releases, by position and by name."""
 
 import dataclasses
+import inspect
 from typing import Any, cast
 
 import pytest
@@ -9,8 +10,7 @@ from scheduler.claims import claim_drivers, device_catalog
 from scheduler.cluster import foreign_usage, world
 from scheduler.gang import events
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import refused_nodes
-from scheduler.messages import gang_messages
+from scheduler.lifecycle.views import refused_nodes, scheduler_signs
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.service.loop import executors
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
     ],
 )
 def test_fields_keep_their_positions(kind: Any, before: str, field: str) -> None:
-    order = [each.name for each in dataclasses.fields(kind)]
+    order = list(inspect.signature(kind).parameters)
     assert order[order.index(before) + 1] == field
 
 
@@ -60,7 +60,7 @@ def test_pods_are_marked_with_a_reason_or_without() -> None:
     shown: Any = Shown()
     executors.Executor.mark_unschedulable(shown, [POD])
     executors.Executor.mark_unschedulable(shown, [POD], why="No GPUs")
-    assert shown == [gang_messages.NO_NODES, f"{gang_messages.NO_NODES}. No GPUs"]
+    assert shown == [scheduler_signs.NO_NODES, f"{scheduler_signs.NO_NODES}. No GPUs"]
 
 
 def test_a_pod_set_that_is_given_a_group_shares_its_domain() -> None:

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from scheduler.lifecycle.views import pins
 from scheduler.workloads import well_known
-from scheduler.writer import pins
 from tests.support import affinities, clocks, cluster_nodes, cluster_pods, live
 from tests.writer import single_pods
 

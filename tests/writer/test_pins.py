@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
+from scheduler.lifecycle.views import pins
 from scheduler.objects import pods
 from scheduler.web.pod_rules import former_places
-from scheduler.writer import evictors, pins
+from scheduler.writer import evictors
 from tests.support import clocks, cluster_pods, live
 from tests.writer.single_pods import CLAIMS, free, node_after, own_devices, released, told
 

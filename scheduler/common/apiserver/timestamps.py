@@ -6,6 +6,11 @@ import datetime
 import time
 
 
+def now() -> float:
+    """Return the seconds since 1970: the default for code that is given its wall clock."""
+    return time.time()
+
+
 def timestamp(at_s: float | None = None) -> str:
     """Return a ``Time`` for seconds since 1970, for now by default.
 

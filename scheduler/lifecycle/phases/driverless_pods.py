@@ -1,50 +1,82 @@
-"""Replaces bound pods that can't start because their driver or their claim has gone: the kubelet would try for ever."""
+"""Bound pods that do not start. Those whose driver or claim has gone are replaced: the kubelet would try for ever."""
 
 import dataclasses
+import math
 
 from scheduler.cluster import fleet
 from scheduler.gang import effects
-from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle import actions, patience
+from scheduler.lifecycle.actions import Step, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import pending_followers
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import scheduler_signs
 from scheduler.objects import pods
-from scheduler.service.loop import decisions
 from scheduler.workloads import observed_gangs
 
 
-def replace(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, patience_s: float, now: float) -> None:
-    """Have such pods deleted after some time. A driver may return, so a pod without a controller waits for that."""
-    starting = (member for member in gang.workload.members if member.pod.unprepared and member.pod.replaceable)
-    stuck = [member.pod for member in starting if _lacks_driver(core, gang.workload, member)]
-    lost = without_devices(core, gang)
-    due = gang.lacks_driver(bool(stuck or lost), now) + patience_s
-    if now < due:
-        core.registry.look_at(gang, due)
+def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Report that all pods with devices are bound, or what keeps the gang from running all the same."""
+    if gang.key in ctx.registry.short:  # what the rest waits for was just reported
         return
-    gang.lacks_driver(False, now)
-    if stuck:
-        core.request_eviction(gang, effects.Eviction.DEVICE_FAILED, now, "the driver has gone", only=stuck)
-    else:
-        core.request_eviction(gang, effects.Eviction.CLAIM_REPLACED, now, lost_text(lost), only=lost)
+    before = gang.startup.preparing_since
+    since = gang.startup.preparing_since = {pod.uid: before.get(pod.uid, now) for pod in gang.pods if pod.unprepared}
+    deadlines = (at + patience.SANDBOX_S for at in since.values())
+    yield WakeAt(gang, min((at for at in deadlines if at > now), default=math.inf))
+    if obstacle := _obstacle(ctx, gang, now):
+        yield obstacle
+    elif not (yield from pending_followers.report(ctx, gang, now)):
+        yield Report(gang, Topic.BOUND)
+    gang.has_said_of_bound()
 
 
-def without_devices(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> list[pods.Pod]:
+def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
+    bound = [pod for pod in gang.pods if pod.node and not pod.gone]
+    nodes = {pod.node: ctx.known.live.node(pod.node) for pod in bound}
+    if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
+        return Report(gang, Topic.NODES_DELETED, names=absent)
+    if left := sorted(name for name, node in nodes.items() if node is None):
+        return Report(gang, Topic.NODES_GONE, names=left)
+    if stuck := [pod for pod in bound if pod.unprepared and ctx.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
+        return Report(gang, Topic.DRIVER_GONE, stuck)
+    if lost := without_devices(ctx, gang):
+        return Report(gang, Topic.CLAIM_REPLACED, lost)
+    if stalled := [pod for pod in bound if pod.stalled]:
+        return Report(gang, Topic.SOME_STALLED if len(stalled) < len(bound) else Topic.ALL_STALLED, stalled)
+    since = gang.startup.preparing_since
+    if slow := [pod for pod in bound if pod.preparing and since.get(pod.uid, now) + patience.SANDBOX_S <= now]:
+        return Report(gang, Topic.NO_SANDBOX, slow)
+    companions = (pod for pod in ctx.all_stages(gang) if not (pod.claims or pod.gone or pod.deleting))
+    refused = list(filter(scheduler_signs.is_refused, companions))
+    return Report(gang, Topic.COMPANIONS_REFUSED, refused) if refused else None
+
+
+def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now: float) -> Step[None]:
+    """Have pods without a driver or devices deleted. A driver may return, so a pod without a controller waits for that."""
+    starting = (member for member in gang.workload.members if member.pod.unprepared and member.pod.replaceable)
+    stuck = [member.pod for member in starting if _lacks_driver(ctx, gang.workload, member)]
+    lost, startup = without_devices(ctx, gang), gang.startup
+    startup.driverless_since = min(startup.driverless_since, now) if stuck or lost else math.inf
+    if now < startup.driverless_since + patience_s:
+        yield WakeAt(gang, startup.driverless_since + patience_s)
+        return
+    startup.driverless_since = math.inf
+    reason = effects.Eviction.DEVICE_FAILED if stuck else effects.Eviction.CLAIM_REPLACED
+    yield actions.request_eviction(gang, reason, only=stuck or lost)
+
+
+def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
     """Return the pods that were bound while a claim of theirs was replaced. Nobody allocates a claim for a bound pod."""
 
     def has_empty_claim(pod: pods.Pod) -> bool:
-        own = (core.known.claim(pod.namespace, entry.claim) for entry in pod.claims)
-        return any(claim and claim.rows is None and claim.uid not in core.known.holders for claim in own)
+        own = (ctx.known.claim(pod.namespace, entry.claim) for entry in pod.claims)
+        return any(claim and claim.rows is None and claim.uid not in ctx.known.holders for claim in own)
 
-    members = (member.pod for member in gang.workload.members)
-    return [pod for pod in members if pod.unprepared and pod.released and has_empty_claim(pod)]
-
-
-def lost_text(lost: list[pods.Pod]) -> str:
-    """Say why the first of such pods does not start."""
-    return f"pod {lost[0].name} is bound and has a claim without devices, so it can't start and has to be made anew"
+    return [pod for pod in gang.pods if pod.unprepared and pod.released and has_empty_claim(pod)]
 
 
-def _lacks_driver(
-    core: decisions.Decisions, workload: observed_gangs.ObservedGang, member: observed_gangs.Member
-) -> bool:
+def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: observed_gangs.Member) -> bool:
     """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
-    withdrawn = core.compiled.closed.get(member.pod.node) == fleet.WITHDRAWN
-    return withdrawn or bool(core.view.hidden(dataclasses.replace(workload, members=(member,)), core.compiled))
+    withdrawn = ctx.compiled.closed.get(member.pod.node) == fleet.WITHDRAWN
+    return withdrawn or bool(ctx.view.hidden(dataclasses.replace(workload, members=(member,)), ctx.compiled))

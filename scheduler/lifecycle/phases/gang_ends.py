@@ -1,144 +1,183 @@
-"""Ends gangs, and waits for those whose owners are about to make all their pods anew."""
-
-from dataclasses import dataclass
+"""The steps at the end of a gang, Terminating and Vanished. It ends unless its owner is about to recreate all its pods."""
 
 from scheduler.gang import deadlines, events
 from scheduler.gang.reservations import short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.lifecycle import missing_pods, patience, tracked_gangs
+from scheduler.lifecycle import gang_phases, missing_pods, patience, transitions
+from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone, Step, Task, WakeAt
+from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases.operators import restarts
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import recreated_gangs
-from scheduler.messages import gang_messages
-from scheduler.service.loop import decisions, usage_updates
-from scheduler.workloads import identities, model_gangs, outlines, well_known
+from scheduler.workloads import identities, outlines, well_known
+from scheduler.workloads.observed_gangs import ObservedGang
 
 
-@dataclass(slots=True, eq=False)
-class GangEnds:
-    """Looks at gangs of which no pod is left."""
+def step_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Report after a while what is left of a gang, unless its status answers a new question of Kueue."""
+    report_at = gang.enter(gang_phases.Terminating).start_incomplete(now) + patience.SAY_S
+    is_news = gang.workload.identity.kind != "Pod" or ctx.overdue.any_of(gang.pods)  # a pod that ends in time is none
+    if now < report_at:
+        yield WakeAt(gang, report_at)
+    elif is_news and not gang.reserver and gang.key not in ctx.declined:
+        yield missing_pods.end_report(ctx, gang)
 
-    core: decisions.Decisions
-    usage: usage_updates.UsageUpdates
-    missing: missing_pods.MissingPods
 
-    def end(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
-        """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back.
-
-        Nothing is learned from the run time of one whose pods run on, as those of another gang; of a service, since others like
-        it may run for good; and of one that did not start, was suspended, or failed early.
-        """
-        serves = any(member.pod.owner.kind in well_known.SERVICES for member in gang.workload.members)
-        runs_on = any(
-            not self.core.known.store["pods"][self.core.known.by_uid[uid]].deleting for uid in self.core.running(gang)
-        )
-        suspended = recreated_gangs.is_suspended(self.core.view, gang.workload.identity)
-        untold = gang.plan is None or runs_on or serves or suspended or self._failed_early(gang, now)
-        self.core.registry.forget(gang)
-        self.core.executor.observer.ended(gang.key)
-        if not keep_record:
-            self.core.executor.abandon(gang)
-        self.core.drop_plan(gang)
-        self.usage.update_foreign_usage(now)
-        self.core.room_appeared = True
-        self.core.decide(events.GangCancelled(gang.key) if untold else events.GangFinished(gang.key), now)
-        if not keep_record or gang.key not in self.core.declined:
-            gang.says("")  # an Event that was put off must not come any more
-        if not keep_record:
-            self.core.executor.finished(gang)
-
-    def check_vanished(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """End a gang without pods, unless they are about to come or to be recreated."""
-        if gang.reserver and gang.plan is None:
+def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """End a gang without pods, unless they are about to come or to be recreated."""
+    phase = gang.enter(gang_phases.Vanished)
+    if gang.reserver and gang.plan is None:
+        return
+    bare = gang.bare if gang.pods else gang.last_pod is not None and not gang.last_pod.owner.uid
+    if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not bare:
+        if (yield from _wait_after_eviction(ctx, gang, gang.evicted_at, phase.start(now), now)):
             return
-        bare = gang.bare if gang.workload.members else gang.last_pod is not None and not gang.last_pod.owner.uid
-        if gang.evicted_at is not None and gang.plan is None and not gang.renamed and not bare:
-            kept_until = gang.evicted_at + self.missing.patience.respawn_s
-            left = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
-            comes = self._comes_back(gang, now)
-            if now < kept_until and (left or gang.placement is not None or comes) and not self._comes_later(gang):
-                until = kept_until if left or gang.placement is not None else gang.vanishes(now) + patience.REMAKE_S
-                self.core.registry.postpone(gang, min(until, kept_until))
-                if gang.placement is not None and all(pod.finished for pod in left):
-                    self.missing.say_reserved(gang, "its pods have still to be made anew", now)
-                return
-            self.pause(gang, now)
-        elif gang.plan is not None and self._comes_back(gang, now):
-            self.core.registry.postpone(gang, now + patience.LOOK_S)  # the owner may go meanwhile
-            if now >= gang.vanishes(now) + patience.SAY_S:
-                gang.runs_short()
-                text = gang_messages.vanished(self._kept_s(gang)) + self.missing.failed_leaders(gang)
-                self.core.executor.say_short(gang, text)
-            return
-        self.end(gang, now)
+        keep_place(ctx, gang, now)
+    elif gang.plan is not None and _comes_back(ctx, gang, phase.start(now), now):
+        yield Postpone(gang, now + patience.LOOK_S)  # the owner may go meanwhile
+        if now >= phase.start(now) + patience.SAY_S:
+            gang.lacks = True
+            yield Report(gang, Topic.VANISHED, seconds=_kept_s(ctx, gang))
+        return
+    yield from end(ctx, gang, now)
 
-    def pause(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Remember the place in the queue of an evicted gang whose owner takes its time to make the next pods."""
-        if recreated_gangs.comes_back(self.core.view, gang.workload.identity):
-            self.core.places.keep(gang.key, now, now + patience.OWNER_S)
 
-    def _comes_back(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Return whether all pods are about to be made anew; their owner needs no more than a moment for that."""
-        known, since = self.core.known, gang.vanishes(now)
-        there = [known.store["pods"][known.by_uid[uid]] for uid in gang.ranked if uid in known.by_uid]
-        if there and all(map(outlines.has_succeeded, there)):
+def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) -> Step[None]:
+    """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back."""
+    event = events.GangFinished if _has_typical_run_time(ctx, gang, now) else events.GangCancelled
+    ctx.registry.forget(gang)
+    yield Do(Task.STOP_TRACKING, gang)
+    if not keep_record:
+        yield Do(Task.ABANDON_PLAN, gang)
+    yield from transitions.drop_plan(ctx, gang)
+    yield CountForeignUsage()
+    ctx.room_appeared = True
+    yield Decide(event(gang.key))
+    if not keep_record or gang.key not in ctx.declined:
+        gang.says("")  # an Event that was put off must not come any more
+    if not keep_record:
+        yield Do(Task.DELETE_RECORD, gang)
+
+
+def is_terminating(ctx: Context, workload: ObservedGang, displaced: bool = False) -> bool:
+    """Return whether all pods of a gang that ran are being deleted, and no replacements are about to come.
+
+    Its devices then count as those of any terminating pod: others wait for them, and preempt nobody meanwhile. A gang of
+    which nothing tells that keeps its place for a restart, until it is `displaced`: its devices were taken from it.
+    So it is once its pods hang: a new leader can't tell whether they were, and the quota of the tenant depends on it.
+    """
+    match recreated_gangs.successors_of_ending(ctx.view, workload):
+        case None:
             return False
-        return now < since + self._kept_s(gang) and not self.missing.has_lost_quota(gang.workload, gang.last_pod)
-
-    def _kept_s(self, gang: tracked_gangs.TrackedGang) -> float:
-        """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
-        identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
-        match recreated_gangs.successors(self.core.view, identity, gang.owners, owned, gang.renamed):
-            case recreated_gangs.Successors.AT_ONCE:
-                return patience.BEHIND_S
-            case recreated_gangs.Successors.SOON:
-                return self._kept_for_followers_s(gang)
-            case recreated_gangs.Successors.UNKNOWN if owned:
-                return restarts.kept_s(self.core.view, gang)
-            case _:
-                return 0.0
-
-    def _kept_for_followers_s(self, gang: tracked_gangs.TrackedGang) -> float:
-        """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""
-        machine, tree = self.core.machine, self.core.compiled.topology.tree
-        parents = identities.parents(gang.workload.identity)
-        leaders = next((machine.held[key] for key in parents if key in machine.held), None)
-        if leaders is None or gang.placement is None:
-            return 0.0 if self._leaders_wait(gang) else patience.REMAKE_S
-        for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
-            if role.followers is None:
-                continue
-            level = tree.level_index(role.followers.level)
-            if level is None:
-                elsewhere = machine.reservations.of(Purpose.FOLLOWERS).get(leaders.gang.name)
-                return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
-            if tree.ancestor[level][leader.node] == tree.ancestor[level][gang.placement.grants[0].node]:
-                return short_gangs.LEADER_S
-        return patience.REMAKE_S
-
-    def _comes_later(self, gang: tracked_gangs.TrackedGang) -> bool:
-        """Return whether an evicted gang would wait in vain: its owner has no use for it, or its leaders wait themselves."""
-        identity = gang.workload.identity
-        if identity.kind in model_gangs.REMADE and not recreated_gangs.comes_back(self.core.view, identity):
+        case recreated_gangs.Successors.NONE:
             return True
-        return self._leaders_wait(gang)
+        case recreated_gangs.Successors.UNKNOWN if displaced or missing_pods.hangs(ctx, workload):
+            return True
+    return missing_pods.has_lost_quota(ctx, workload)
 
-    def _leaders_wait(self, gang: tracked_gangs.TrackedGang) -> bool:
-        """Return whether the leaders of a stage wait for room, which they need for the pods of that stage too."""
-        waiting = self.core.machine.queue.waiting
-        parents = identities.parents(gang.workload.identity)
-        return any(role.followers for key in parents if key in waiting for role in waiting[key].gang.roles)
 
-    def _failed_early(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Return whether a gang failed by itself before it had run as long as others like it do.
+def is_stopped(ctx: Context, workload: ObservedGang) -> bool:
+    """Return whether the pods that ran are being deleted, and their owner wants no others: the gang waits for nothing."""
+    ran = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
+    ending = bool(ran) and all(pod.deleting for pod in ran)
+    return ending and bool(recreated_gangs.stopped_by(ctx.view, workload.identity))
 
-        Those that were deleted count as ended: many users end their work that way.
-        """
-        known = self.core.known
-        there = [known.pod(known.by_uid[uid]) for uid in gang.ranked if uid in known.by_uid]
-        pods = [*there, *(member.pod for member in gang.workload.members)]
-        failed = any(pod is not None and pod.phase == "Failed" and not pod.deleting for pod in pods)
-        if gang.key not in self.core.machine.held or not failed:
-            return False
-        holding = self.core.machine.held[gang.key]
-        expected_s = self.core.machine.runs.expected_s(holding.gang)
-        return holding.ran_s(now) < (deadlines.UNKNOWN_S if expected_s is None else expected_s)
+
+def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
+    """Remember the place in the queue of a gang whose owner takes its time to create the next pods."""
+    if recreated_gangs.comes_back(ctx.view, gang.workload.identity):
+        ctx.places.keep(gang.key, now, now + patience.OWNER_S)
+
+
+def report_reserved(ctx: Context, gang: TrackedGang, obstacle: str, now: float) -> Step[None]:
+    """Report after a while why devices are reserved for a gang and not given to its pods."""
+    report_at = ctx.machine.held[gang.key].since + patience.SAY_S
+    yield Report(gang, Topic.RESERVED, detail=obstacle) if now >= report_at else WakeAt(gang, report_at)
+
+
+def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, since: float, now: float) -> Step[bool]:
+    """Return whether an evicted gang still waits for its next pods."""
+    until, left = evicted_at + ctx.patience.respawn_s, ctx.all_stages(gang)
+    under_way = bool(left) or gang.placement is not None
+    if now >= until or not (under_way or _comes_back(ctx, gang, since, now)):
+        return False
+    if missing_pods.is_unwanted(ctx, gang.workload.identity) or _leaders_wait(ctx, gang):
+        return False
+    yield Postpone(gang, until if under_way else min(until, since + patience.REMAKE_S))
+    if gang.placement is not None and all(pod.finished for pod in left):
+        yield from report_reserved(ctx, gang, "its pods have still to be made anew", now)
+    return True
+
+
+def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bool:
+    """Return whether all pods are about to be recreated; their owner needs no more than a moment for that."""
+    there = list(filter(None, map(ctx.known.pod_of, gang.ranked)))
+    if there and all(map(outlines.has_succeeded, there)):
+        return False
+    return now < since + _kept_s(ctx, gang) and not missing_pods.has_lost_quota(ctx, gang.workload, gang.last_pod)
+
+
+def _kept_s(ctx: Context, gang: TrackedGang) -> float:
+    """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
+    identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
+    match recreated_gangs.successors(ctx.view, identity, gang.owners, owned, gang.renamed):
+        case recreated_gangs.Successors.AT_ONCE:
+            return patience.BEHIND_S
+        case recreated_gangs.Successors.SOON:
+            return _kept_for_followers_s(ctx, gang)
+        case recreated_gangs.Successors.UNKNOWN if owned:
+            return restarts.kept_s(ctx.view, gang)
+        case _:
+            return 0.0
+
+
+def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
+    """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""
+    machine, tree = ctx.machine, ctx.compiled.topology.tree
+    leaders = next(
+        (machine.held[key] for key in identities.parents(gang.workload.identity) if key in machine.held), None
+    )
+    if leaders is None or gang.placement is None:
+        return 0.0 if _leaders_wait(ctx, gang) else patience.REMAKE_S
+    for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
+        if role.followers is None:
+            continue
+        level = tree.level_index(role.followers.level)
+        if level is None:
+            elsewhere = machine.reservations.of(Purpose.FOLLOWERS).get(leaders.gang.name)
+            return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
+        if tree.ancestor[level][leader.node] == tree.ancestor[level][gang.placement.grants[0].node]:
+            return short_gangs.LEADER_S
+    return patience.REMAKE_S
+
+
+def _leaders_wait(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the leaders of a stage wait for capacity, which they need for the pods of that stage too."""
+    waiting = ctx.machine.queue.waiting
+    return any(
+        role.followers
+        for key in identities.parents(gang.workload.identity)
+        if key in waiting
+        for role in waiting[key].gang.roles
+    )
+
+
+def _has_typical_run_time(ctx: Context, gang: TrackedGang, now: float) -> bool:
+    """Return whether forecasts may learn from the run time of a gang that ends.
+
+    Not if its pods run on, as those of another gang; not from a service, since others like it may run for good; and not if
+    it did not start, was suspended, or failed early. Deleted pods count as finished: many users end their work that way.
+    """
+    there = list(filter(None, map(ctx.known.pod_of, gang.ranked)))
+    if gang.plan is None or any(not (pod.finished or pod.deleting) for pod in there):
+        return False
+    if any(pod.owner.kind in well_known.SERVICES for pod in gang.pods):
+        return False
+    if recreated_gangs.is_suspended(ctx.view, gang.workload.identity):
+        return False
+    holding = ctx.holding(gang)
+    if holding is None or not any(pod.phase == "Failed" and not pod.deleting for pod in (*there, *gang.pods)):
+        return True
+    expected_s = ctx.machine.runs.expected_s(holding.gang)
+    return holding.ran_s(now) >= (deadlines.UNKNOWN_S if expected_s is None else expected_s)

@@ -1,14 +1,13 @@
 """Takes the gate off members without devices, such as a launcher, when their gang has room or can't do without them."""
 
-import time
-
-from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import patience
+from scheduler.lifecycle.actions import Condition, SetCondition, Step, Ungate, WakeAt
+from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases.operators import driver_gates, outranked_gangs
 from scheduler.model import names
 from scheduler.objects import pods
-from scheduler.service.loop import decisions
 from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads.observed_gangs import ObservedGang
 
 GROUPS = (well_known.SIGS_POD_GROUP, well_known.MARKED_GROUP)
 """Gangs of which their own schedulers start no pod below the minimum, not even one without devices."""
@@ -25,54 +24,55 @@ def is_gated(pod: pods.Pod) -> bool:
     return names.GATE in pod.gates and not (pod.claims or pod.gone)
 
 
-def release(
-    core: decisions.Decisions,
+def ungate(
+    ctx: Context,
     identity: observed_gangs.Identity,
     now: float,
     drivers: driver_gates.DriverGates | None = None,
-) -> None:
+) -> Step[None]:
     """Let the members without devices of a gang go to kube-scheduler, unless they would only wait for the others."""
-    living = [pod for pod in core.known.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
+    living = [pod for pod in ctx.members(identity.key) if not (pod.gone or pod.deleting)]
     gated = list(filter(is_gated, living))
     if not gated:
         return
-    if not (identity.key in core.machine.held or any(pod.place for pod in living)):
-        gang = core.registry.gangs.get(identity.key)
+    if not (identity.key in ctx.machine.held or any(pod.place for pod in living)):
+        gang = ctx.registry.gangs.get(identity.key)
         workload = gang.workload if gang is not None and gang.workload.members else None
         if workload is not None and _can_wait(workload) and not _needs_them_first(workload):
             return
         # A driver may be the one that makes the other pods, as in Spark: it waits only while they are still coming.
-        left_s = timestamps.seconds(pods.newest_created(living)) + patience.BEHIND_S - time.time()
-        if left_s > 0 and _is_forming(core, identity, workload, living):
-            core.registry.look_for(identity, now + min(left_s, patience.BEHIND_S))
+        left_s = ctx.seconds_until(pods.newest_created(living), patience.BEHIND_S)
+        if left_s > 0 and _is_forming(ctx, identity, workload, living):
+            yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
             return
         gated = [pod for pod in gated if not (drivers and drivers.keeps(identity, pod, now))]
     for pod in gated:
-        if not _is_dangerous(core, identity.key, pod, now):
-            core.executor.let_go(pod, _too_full(core, identity.key, pod))
+        yield from _ungate_unless_it_preempts(ctx, identity.key, pod, now)
 
 
-def _is_dangerous(core: decisions.Decisions, key: str, member: pods.Pod, now: float) -> bool:
-    """Return whether a member keeps its gate for the sake of a more important gang; autoscalers see it meanwhile."""
-    gang = core.registry.gangs.get(key)
+def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: float) -> Step[None]:
+    """Ungate a member, unless kube-scheduler would preempt a higher-priority gang for it; autoscalers see it meanwhile."""
+    gang = ctx.registry.gangs.get(key)
     asked = gang.workload.gang if gang is not None else None
-    why = outranked_gangs.danger(core, gang, asked, member, now) if gang and asked else ""
-    if why and not member.unbound and not core.known.fleet_changed:
-        core.executor.mark_unschedulable([member], f"It waits for {why}", True)
-    return bool(why)
+    if not (gang and asked and (held := outranked_gangs.hold_member(ctx, gang, asked, member, now))):
+        yield Ungate(member, _too_full(ctx, key, member))
+        return
+    yield WakeAt(gang, held.recheck_at)
+    if not member.unbound and not ctx.known.fleet_changed:
+        yield SetCondition([member], Condition.NO_NODE, f"It waits for {held.message}")
 
 
-def _too_full(core: decisions.Decisions, key: str, member: pods.Pod) -> tuple[str, ...]:
+def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
     """Return the nodes that are kept for a gang, and on which a member would take the CPU or memory of the others."""
-    if key not in core.machine.held:
+    if key not in ctx.machine.held:
         return ()
-    room = core.machine.snapshot
-    rows = sorted(set(core.machine.held[key].placement.nodes))
+    room = ctx.machine.snapshot
+    rows = sorted(set(ctx.machine.held[key].placement.nodes))
     full = [row for row in rows if room.cpu_free[row] < member.cpu_milli or room.memory_free[row] < member.memory_mib]
     return tuple(room.topology.nodes[row].name for row in full[:MOST_AVOIDED])
 
 
-def _can_wait(workload: observed_gangs.ObservedGang) -> bool:
+def _can_wait(workload: ObservedGang) -> bool:
     """Return whether a gang is whole, or a group below its minimum whose pods with devices are made by somebody else."""
     if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
         return True
@@ -80,18 +80,18 @@ def _can_wait(workload: observed_gangs.ObservedGang) -> bool:
     return workload.complete or (others_made and bool(workload.missing))
 
 
-def _needs_them_first(workload: observed_gangs.ObservedGang) -> bool:
+def _needs_them_first(workload: ObservedGang) -> bool:
     """Return whether the places of pods with devices may follow from those of the others."""
     return any(member.pod.drawn for member in workload.members)
 
 
 def _is_forming(
-    core: decisions.Decisions,
+    ctx: Context,
     identity: observed_gangs.Identity,
-    workload: observed_gangs.ObservedGang | None,
+    workload: ObservedGang | None,
     living: list[pods.Pod],
 ) -> bool:
     """Return whether pods or claims of a gang are still to come."""
     if workload is None:
-        return core.view.misses_pods(identity, living)
+        return ctx.view.misses_pods(identity, living)
     return not (workload.complete or workload.problem)

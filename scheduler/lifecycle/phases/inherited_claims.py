@@ -6,19 +6,34 @@ name of its own. Nobody asks the quota for an heir, since it runs already: an Ev
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from scheduler.claims import pod_requests
 from scheduler.cluster import shared_claims
 from scheduler.gang import events, queue_config
-from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle import transitions
+from scheduler.lifecycle.actions import (
+    CountForeignUsage,
+    Decide,
+    Step,
+)
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import devices, gangs
 from scheduler.objects import claims, pods
-from scheduler.service.loop import decisions, usage_updates
-from scheduler.writer import kubernetes_events
+
+
+class Excess(NamedTuple):
+    """A claim that keeps its tenant above the quota, with the pod for which it counts."""
+
+    claim: claims.Claim
+    pod: pods.Pod
+    quota: queue_config.Quota
+    used_gpus: float
 
 
 @dataclass(slots=True, eq=False)
-class InheritedClaims:
+class ClaimInheritance:
     """Looks at the claims on which pods stay without the first one.
 
     Attributes
@@ -31,48 +46,48 @@ class InheritedClaims:
         UID of the pod that has been told that the claim keeps its tenant above the quota.
     """
 
-    core: decisions.Decisions
-    usage: usage_updates.UsageUpdates
+    ctx: Context
     _counted: set[str] = field(default_factory=set)
     _seen: set[tuple[str, str]] = field(default_factory=set)
     _told: dict[tuple[str, str], str] = field(default_factory=dict)
 
-    def count(self, now: float) -> None:
+    def count(self) -> Step[None]:
         """Count them before the gang of their first pod gives its quota back: a waiting one would start on that."""
-        self._seen |= self.core.known.unsettled
+        self._seen |= self.ctx.known.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
-            if self.core.machine.hidden.get(name) != gang:
-                self.core.decide(events.GangHidden(gang), now)
+            if self.ctx.machine.hidden.get(name) != gang:
+                yield Decide(events.GangHidden(gang))
         for name in sorted(self._counted - counted.keys()):
-            self.core.decide(events.GangCancelled(name), now)
+            yield Decide(events.GangCancelled(name))
         self._counted = set(counted)
 
-    def pass_on(self, now: float) -> Iterator[tracked_gangs.TrackedGang]:
-        """Yield the gangs that inherit a claim and have given up their plan: each is to be adopted at once."""
-        known = self.core.known
+    def heirs(self) -> Iterator[tuple[str, TrackedGang]]:
+        """Yield the running gangs that inherit a claim, each with the name under which the claim counts."""
+        known = self.ctx.known
         for claim in self._unsettled() if self._counted else ():
-            name = _name(claim)
-            heir = shared_claims.heir(claim, known) if name in self._counted else None
-            gang = self.core.registry.gangs.get(known.holders.get(heir.uid, "")) if heir else None
-            holding = self.core.holding(gang) if gang is not None and self._runs(gang) else None
-            if gang is None or holding is None or claim.uid in known.receivers:
-                continue
-            both = replace(holding.gang, roles=(*holding.gang.roles, *self.core.machine.hidden[name].roles))
-            # In this order the tenant has the same count whenever the machine looks at its queue.
-            self.core.decide(events.GangHidden(replace(both, name=name)), now)
-            self.core.drop_plan(gang)
-            gang.reopen()
-            self.usage.update_foreign_usage(now)
-            self.core.decide(events.GangCancelled(gang.key), now)
-            self.core.decide(events.GangHidden(both), now)
-            self.core.decide(events.GangCancelled(name), now)
-            self._counted.remove(name)
-            yield gang
+            heir = shared_claims.heir(claim, known) if _name(claim) in self._counted else None
+            gang = self.ctx.registry.gangs.get(known.holders.get(heir.uid, "")) if heir else None
+            if gang and self._runs(gang) and gang.key in self.ctx.machine.held and claim.uid not in known.receivers:
+                yield _name(claim), gang
 
-    def say_excess(self) -> None:
-        """Tell the first pod of a claim once that its tenant is above the quota; all gangs of the turn have to be counted."""
-        known, quotas = self.core.known, self.core.machine.ledger.quotas
+    def pass_on(self, name: str, gang: TrackedGang) -> Step[None]:
+        """Have such a gang give up its plan; it is to be adopted at once."""
+        held = self.ctx.machine.held[gang.key].gang
+        both = replace(held, roles=(*held.roles, *self.ctx.machine.hidden[name].roles))
+        # In this order the tenant has the same count whenever the machine looks at its queue.
+        yield Decide(events.GangHidden(replace(both, name=name)))
+        yield from transitions.drop_plan(self.ctx, gang)
+        gang.reopen()
+        yield CountForeignUsage()
+        yield Decide(events.GangCancelled(gang.key))
+        yield Decide(events.GangHidden(both))
+        yield Decide(events.GangCancelled(name))
+        self._counted.remove(name)
+
+    def new_excesses(self) -> Iterator[Excess]:
+        """Yield each excess once; all gangs of the turn have to be counted."""
+        known, quotas = self.ctx.known, self.ctx.machine.ledger.quotas
         seen, self._seen = self._seen, set()
         self._told = {key: uid for key, uid in self._told.items() if key in known.standalone}
         for key in sorted(key for key in seen if key in known.standalone) if quotas else ():
@@ -83,48 +98,42 @@ class InheritedClaims:
             quota = quotas.get(tenant) or queue_config.Quota(tenant, 0)
             if (used := self._used_gpus(tenant)) > quota.nominal + quota.borrow:
                 self._told[key] = pod.uid
-                text = (
-                    f"ResourceClaim {claim.key} counts for tenant {tenant}, since {pod.name} is its first pod now; "
-                    f"the tenant uses {used:g} of {quota.nominal}+{quota.borrow} GPUs, and its further gangs wait for "
-                    "quota: raise the quota, or end some of its pods"
-                )
-                subject = kubernetes_events.Subject.pod(pod)
-                self.core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)
+                yield Excess(claim, pod, quota, used)
 
     def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
         """Return the pod that stays on a claim and the tenant for which the claim counts; None and "" for no such pod."""
-        known = self.core.known
-        if (orphan := self.core.machine.hidden.get(_name(claim))) is not None:
+        known = self.ctx.known
+        if (orphan := self.ctx.machine.hidden.get(_name(claim))) is not None:
             return shared_claims.heir(claim, known), orphan.tenant
         pod, tenant = known.pod_of(known.receivers.get(claim.uid, "")), self._planned_for(claim)
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
 
     def _planned_for(self, claim: claims.Claim) -> str | None:
         """Return the tenant of the gang whose plan has a claim."""
-        key, held = self.core.known.holders.get(claim.uid, ""), self.core.machine.held
+        key, held = self.ctx.known.holders.get(claim.uid, ""), self.ctx.machine.held
         return held[key].gang.tenant if key in held else None
 
     def _used_gpus(self, tenant: str) -> float:
         """Return what a tenant holds. The ledger has a claim twice while its first pod ends and the heir is of the same."""
-        machine = self.core.machine
+        machine = self.ctx.machine
         own = (machine.hidden.get(_name(claim)) for claim in self._unsettled() if self._planned_for(claim) == tenant)
         twice = sum(machine.ledger.need(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant)
         return (machine.ledger.used.get(tenant, 0) - twice) / devices.WHOLE_GPU_MILLI
 
-    def _runs(self, gang: tracked_gangs.TrackedGang) -> bool:
+    def _runs(self, gang: TrackedGang) -> bool:
         """Return whether all pods of a gang's plan are bound and stay: an adoption would lose the place of any other."""
         if gang.plan is None or not gang.settled or gang.unwritten:
             return False
-        planned = (self.core.known.pod_of(pod.uid) for pod in gang.plan.pods)
+        planned = (self.ctx.known.pod_of(pod.uid) for pod in gang.plan.pods)
         return all(pod is not None and pod.node and shared_claims.stays(pod) for pod in planned)
 
     def _unsettled(self) -> list[claims.Claim]:
-        known = self.core.known
+        known = self.ctx.known
         return [known.standalone[key] for key in sorted(known.unsettled)]
 
     def _may_pass(self, claim: claims.Claim) -> bool:
         """Return whether a claim can get an heir while it, its pods and its receiver stay as they are."""
-        known = self.core.known
+        known = self.ctx.known
         users = filter(None, map(known.pod, known.gangs.users(claim)))
         staying = {user.uid for user in users if shared_claims.stays(user)}
         ours = any(known.options.plans(row) for row in claim.rows or ())
@@ -132,7 +141,7 @@ class InheritedClaims:
 
     def _orphans(self) -> Iterator[gangs.Gang]:
         """Yield each of the claims as a gang of one pod."""
-        known, held = self.core.known, self.core.machine.held
+        known, held = self.ctx.known, self.ctx.machine.held
         for claim in self._unsettled():
             pod = shared_claims.heir(claim, known)
             if pod is None:
@@ -142,13 +151,13 @@ class InheritedClaims:
             key = known.holders.get(pod.uid, "")
             passes = key in held or claim.uid in known.receivers or _name(claim) in self._counted
             if passes and (role := self._role(claim, pod)) is not None:
-                tenant = held[key].gang.tenant if key in held else self.core.view.tenant_of(pod)
+                tenant = held[key].gang.tenant if key in held else self.ctx.view.tenant_of(pod)
                 yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)
 
     def _role(self, claim: claims.Claim, pod: pods.Pod) -> gangs.Role | None:
         """Return what a claim asks for; None where that can't be read now, so that no adoption could count it either."""
         try:
-            request = pod_requests.of(pod, {claim.name: claim.spec}, self.core.view.classes(), self.core.known.live)
+            request = pod_requests.of(pod, {claim.name: claim.spec}, self.ctx.view.classes(), self.ctx.known.live)
         except ValueError:
             return None
         return gangs.Role(_name(claim), 1, request)

@@ -1,37 +1,38 @@
 """Says why Kueue keeps its gate on the pods of a group: they wait for that, and only their Workload tells why."""
 
-from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.objects import kueue
-from scheduler.service.loop import decisions
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads import well_known
+from scheduler.workloads.observed_gangs import ObservedGang
 
 
-def is_held(workload: observed_gangs.ObservedGang) -> bool:
+def is_held(workload: ObservedGang) -> bool:
     """Return whether all pods of a gang are there, and Kueue has admitted none."""
     gated = (well_known.KUEUE_ADMISSION_GATE in member.pod.gates for member in workload.members)
     return bool(workload.members) and not workload.missing and all(gated)
 
 
-def why(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> str:
+def why(ctx: Context, gang: TrackedGang) -> str:
     """Say what the Workload of such a gang waits for, and have the gang looked at when that changes; "" if unknown."""
     pod = gang.workload.members[0].pod
     key = pod.namespace, pod.annotations.get(well_known.KUEUE_GROUP) or pod.labels.get(well_known.KUEUE_GROUP, "")
-    workload: kueue.Workload | None = core.known.store[kueue.WORKLOADS].get(key)
-    if not key[1] or kueue.WORKLOADS not in core.known.store.served:
+    workload: kueue.Workload | None = ctx.known.store[kueue.WORKLOADS].get(key)
+    if not key[1] or kueue.WORKLOADS not in ctx.known.store.served:
         return ""
     if workload is None:
-        _forget_ended(core)
-    core.told_of_workloads.setdefault(key, set()).add(gang.key)
+        _forget_ended(ctx)
+    ctx.told_of_workloads.setdefault(key, set()).add(gang.key)
     if workload is None:
         return f"Workload {'/'.join(key)} does not exist, and Kueue admits no pod without one"
     words = state(workload)
     return words and f"Workload {workload.key} {words}"
 
 
-def _forget_ended(core: decisions.Decisions) -> None:
+def _forget_ended(ctx: Context) -> None:
     """Forget the Workloads whose gangs have all ended: one that never comes has no change that would do so."""
-    waiting = core.told_of_workloads
-    for key in [key for key, gangs in waiting.items() if core.registry.gangs.keys().isdisjoint(gangs)]:
+    waiting = ctx.told_of_workloads
+    for key in [key for key, gangs in waiting.items() if ctx.registry.gangs.keys().isdisjoint(gangs)]:
         del waiting[key]
 
 

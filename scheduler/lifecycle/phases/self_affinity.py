@@ -1,32 +1,37 @@
-"""Pods that an affinity or a claim draws to their own kind: the first chooses the domain, and those that run tie the rest."""
+"""Gangs whose pods must share a domain: the first pod chooses it, and a gang restarts when a lost pod no longer fits."""
 
 import bisect
 import itertools
-import time
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.cluster import world
-from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle import actions, patience
+from scheduler.lifecycle.actions import (
+    Step,
+    WakeAt,
+)
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import peer_volumes
-from scheduler.model import causes, gangs, names, node_admission, requests
+from scheduler.model import causes, gangs, names, node_admission, reasons, requests
 from scheduler.node_rules import assigned_domains, dynamic_resources, inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine, placements
 from scheduler.placement.feasibility import node_capacity
-from scheduler.service.loop import decisions
 from scheduler.snapshot import snapshots
-from scheduler.workloads import identities, observed_gangs
+from scheduler.workloads import identities
+from scheduler.workloads.holds import Verdict
+from scheduler.workloads.observed_gangs import ObservedGang
 
-FELLOWS = 64
+MOST_PEERS = 64
 """Pods for which the first one looks for room at most."""
 
 VOLUME_OF = "the volume of pod "
-"""Begins the `Requirement.passing` of a first pod that keeps to the volumes of its fellows."""
+"""Begins the `Requirement.passing` of a first pod that keeps to the volumes of its peers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,34 +48,32 @@ class Tie:
         return _within(self.nodes, gang) if self.nodes else gang
 
 
-def untie(core: decisions.Decisions, gang: tracked_gangs.TrackedGang, now: float) -> None:
+def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Evict the pods that tie a new pod of their gang to a domain without room, if all of them fit elsewhere.
 
     So the followers of an exclusive Job tie its next leader. The machine takes that rule for one that would stay.
     """
-    machine, asked = core.machine, gang.workload.gang
+    machine, asked = ctx.machine, gang.workload.gang
     if asked is None or asked.waits_in_place or not gang.settled:
         return
     if not (machine.lacks_pods(gang.key) or gang.key in machine.queue.waiting):
         return
-    tying = _tying(core, gang, asked)
+    tying = _tying(ctx, gang, asked)
     if not tying or (asked.anchored and gang in tying):
         return
-    core.registry.look_at(gang, now + decisions.RENEW_S)  # room may appear elsewhere
+    yield WakeAt(gang, now + patience.RENEW_S)  # room may appear elsewhere
     refusal = diagnoses.why(machine, gang.key) if gang.key in machine.queue.waiting else None
-    if refusal is not None and refusal.reason in decisions.NOT_FOR_ROOM:
+    if refusal is not None and refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         return
     stays = gang.stays(gang.uids)
     if machine.fits_without(inter_pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
         for other in tying:
-            core.request_eviction(other, effects.Eviction.MEMBER_LOST, now)
+            yield actions.request_eviction(other, effects.Eviction.MEMBER_LOST)
 
 
-def _tying(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, asked: gangs.Gang
-) -> list[tracked_gangs.TrackedGang]:
+def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGang]:
     """Return who ties the new pods of a gang: itself or its followers. Nobody does unless all of these can move."""
-    known, members = core.known, (member.pod for member in gang.workload.members)
+    known, members = ctx.known, (member.pod for member in gang.workload.members)
     new = [pod for pod in members if pod.drawn and not (pod.place or pod.gone or pod.evicted)]
     if not new or any(inter_pod_affinity.is_drawn(pod, known) for pod in new):
         return []
@@ -79,7 +82,7 @@ def _tying(
         runs = other.node and not (other.gone or other.deleting or other.evicted)
         return bool(runs) and any(inter_pod_affinity.beside(pod, other, known) for pod in new)
 
-    stages = core.registry.stages(identities.base(gang.workload.identity).key)
+    stages = ctx.registry.stages(identities.base(gang.workload.identity).key)
     tying = [stage for stage in stages if any(ties(member.pod) for member in stage.workload.members)]
     leads = any(role.followers and role.followers.level for role in asked.roles)
     along = all(stage is gang or (leads and gang.key in identities.parents(stage.workload.identity)) for stage in tying)
@@ -88,75 +91,71 @@ def _tying(
     )
 
 
-def with_room_for_fellows(
-    core: decisions.Decisions, workload: observed_gangs.ObservedGang
-) -> observed_gangs.ObservedGang:
-    """Return a lone pod that is the first of its kind with a wish for nodes where the most of those fit that wait for it."""
-    gang, known = workload.gang, core.known
+def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedGang:
+    """Give the first standalone pod of its kind a preference for the nodes where most of its waiting peers fit."""
+    gang, known = workload.gang, ctx.known
     if gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return workload
     pod = workload.members[0].pod
-    if known.node_of(pod) or (tied := _by_affinity(core, pod) or _by_claim(core, pod)) is None:
+    if known.node_of(pod) or (tied := _by_affinity(ctx, pod) or _by_claim(ctx, pod)) is None:
         return workload
-    tracked = core.registry.gangs.get(gang.name)
+    tracked = ctx.registry.gangs.get(gang.name)
     succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
-    if gang.name in core.machine.held and not succeeds:
+    if gang.name in ctx.machine.held and not succeeds:
         return workload
-    ties, fellows = tied
-    nodes = _roomiest(core, gang, pod, list(itertools.islice(fellows, FELLOWS - 1)), ties)
+    ties, peers = tied
+    nodes = _roomiest(ctx, gang, pod, list(itertools.islice(peers, MOST_PEERS - 1)), ties)
     if not nodes:
         return workload
     [role] = gang.roles
     own = role.request.nodes
     there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True)
-    wish = 1 + sum(weight for weight, _ in own.preferred), (there,)
-    request = role.request.with_nodes(lambda each: replace(each, preferred=(*each.preferred, wish)))
+    preference = 1 + sum(weight for weight, _ in own.preferred), (there,)
+    request = role.request.with_nodes(lambda each: replace(each, preferred=(*each.preferred, preference)))
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
 
 
-def beside_volumes(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
-) -> observed_gangs.ObservedGang:
-    """Return a lone pod that is the first of its kind, kept to the domains of its fellows' volumes while a node may come.
+def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
+    """Confine a standalone pod that is the first of its kind to the domains of its peers' volumes while a node may come.
 
-    It evicts nobody meanwhile. A fellow that can run does that itself, and one that can't is not worth it.
+    It evicts nobody meanwhile. A peer that can run does that itself, and one that can't is not worth it.
     """
-    known = core.known
+    known = ctx.known
     if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
-        return workload
+        return None
     pod = workload.members[0].pod
     if not pod.drawn or known.node_of(pod) or inter_pod_affinity.is_drawn(pod, known):
-        return workload
-    left_s = timestamps.seconds(pod.created) + patience.NODE_S - time.time()
+        return None
+    left_s = ctx.seconds_until(pod.created, patience.NODE_S)
     if left_s <= 0 or not inter_pod_affinity.beside(pod, pod, known):
-        return workload
-    fellows = itertools.islice(_with_volumes(core, pod), FELLOWS)
+        return None
+    peers = itertools.islice(_with_volumes(ctx, pod), MOST_PEERS)
     with known.unchanged():
         reach = peer_volumes.reached(
-            pod, (each for each in fellows if not inter_pod_affinity.is_drawn(each, known)), known
+            pod, (each for each in peers if not inter_pod_affinity.is_drawn(each, known)), known
         )
     if reach is None:
-        return workload
-    core.registry.look_at(gang, now + min(left_s + patience.LOOK_S, decisions.RENEW_S))
-    nodes, fellow = reach
+        return None
+    nodes, peer = reach
     why = (
-        f"{VOLUME_OF}{fellow}, which has to run beside it "
+        f"{VOLUME_OF}{peer}, which has to run beside it "
         f"(this holds until the pod is {patience.NODE_S / 60:g} minutes old)"
     )
-    return replace(workload, gang=replace(_within(nodes, workload.gang, why), preempts=False))
+    confined = replace(_within(nodes, workload.gang, why), preempts=False)
+    return Verdict(replace(workload, gang=confined), now + min(left_s + patience.LOOK_S, patience.RENEW_S))
 
 
-def is_beside_volumes(workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether `beside_volumes` keeps a pod from some nodes."""
+def is_beside_volumes(workload: ObservedGang) -> bool:
+    """Return whether `confine_to_peer_volumes` keeps a pod from some nodes."""
     roles = workload.gang.roles if workload.gang else ()
     return any(each.source is causes.Source.PEER_VOLUMES for role in roles for each in role.request.nodes.selector)
 
 
-def _with_volumes(core: decisions.Decisions, pod: pods.Pod) -> Iterator[pods.Pod]:
+def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
     """Yield the pods with volumes that would have to follow a pod: those that wait, and those that StatefulSets will make."""
-    known = core.known
+    known = ctx.known
     waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn and other.volumes)
-    last = (gang.last_pod for gang in core.registry.gangs.values() if gang.lone)
+    last = (gang.last_pod for gang in ctx.registry.gangs.values() if gang.lone)
     others = itertools.chain(
         (other for other in waiting if not other.deleting and set(other.gates) <= {names.GATE}),
         (other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
@@ -178,25 +177,25 @@ def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
     return known.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
 
 
-def _by_affinity(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
-    """Return the ties and the fellows of a pod that is the first with an affinity to its kind."""
-    known, tree = core.known, core.compiled.topology.tree
+def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
+    """Return the ties and the peers of a pod that is the first with an affinity to its kind."""
+    known, tree = ctx.known, ctx.compiled.topology.tree
     if not pod.drawn or not inter_pod_affinity.beside(pod, pod, known) or inter_pod_affinity.is_drawn(pod, known):
         return None
     asked = (
-        assigned_domains.level_of(term.topology, core.compiled.spellings) for term in pod.affinity if not term.apart
+        assigned_domains.level_of(term.topology, ctx.compiled.spellings) for term in pod.affinity if not term.apart
     )
     depths = {level: depth for level in asked if (depth := tree.level_index(level)) is not None}
     if not depths:
         return None
     waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
-    fellows = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
-    return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(fellows, _unmade(pod, known))
+    peers = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
+    return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(peers, _unmade(pod, known))
 
 
-def _by_claim(core: decisions.Decisions, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
-    """Return the ties and the fellows of a pod that is the first of a claim for devices which only some nodes reach."""
-    undecided = next(dynamic_resources.undecided(pod, core.known), None)
+def _by_claim(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
+    """Return the ties and the peers of a pod that is the first of a claim for devices which only some nodes reach."""
+    undecided = next(dynamic_resources.undecided(pod, ctx.known), None)
     if undecided is None:
         return None
     reaches, others = undecided
@@ -213,8 +212,8 @@ def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gang
 
 
 def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
-    """Yield the fellows that the StatefulSet of a pod has still to make: by default each comes when the last is ready."""
-    for number in _ordinals(pod, known)[:FELLOWS]:
+    """Yield the peers that the StatefulSet of a pod has still to make: by default each comes when the last is ready."""
+    for number in _ordinals(pod, known)[:MOST_PEERS]:
         name = f"{pod.owner.name}-{number}"
         own = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(number)}
         volumes = tuple(
@@ -229,37 +228,37 @@ def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
 
 
 def _requests(
-    core: decisions.Decisions, first: pods.Pod, own: requests.PodRequest, fellows: Iterable[pods.Pod]
+    ctx: Context, first: pods.Pod, own: requests.PodRequest, peers: Iterable[pods.Pod]
 ) -> Iterator[requests.PodRequest]:
-    """Yield what each fellow asks for. One that can't be read yet, or has no claims, counts as a copy of the first pod."""
+    """Yield what each peer asks for. One that can't be read yet, or has no claims, counts as a copy of the first pod."""
 
     def kind(pod: pods.Pod) -> Hashable:
         claims = tuple(ref.template or ref.claim for ref in pod.claims)
         return pod.namespace, pod.nodes, pod.volumes, claims, pod.cpu_milli, pod.memory_mib
 
     read = {kind(first): own}  # reading compares a pod with all others, so replicas are read once
-    for pod in fellows:
+    for pod in peers:
         if kind(pod) not in read:
             try:
-                read[kind(pod)] = core.view.wanted(pod, core.compiled) if pod.claims else own
+                read[kind(pod)] = ctx.view.wanted(pod, ctx.compiled) if pod.claims else own
             except ValueError:
                 read[kind(pod)] = own
         yield read[kind(pod)]
 
 
-def _kept_for(core: decisions.Decisions, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
-    """Return the devices that are kept for some lone pods, as those of their predecessors are."""
-    own = {gang.key for pod in waiting if (gang := core.known.gangs.gang_of((pod.namespace, pod.name))) is not None}
-    held = (core.machine.held[key].placement.grants for key in sorted(own) if key in core.machine.held)
+def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
+    """Return the devices that are kept for some standalone pods, as those of their predecessors are."""
+    own = {gang.key for pod in waiting if (gang := ctx.known.gangs.gang_of((pod.namespace, pod.name))) is not None}
+    held = (ctx.machine.held[key].placement.grants for key in sorted(own) if key in ctx.machine.held)
     return [grants[0] for grants in held if len(grants) == 1]
 
 
 def _roomiest(
-    core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, fellows: list[pods.Pod], ties: Iterable[Tie]
+    ctx: Context, gang: gangs.Gang, pod: pods.Pod, peers: list[pods.Pod], ties: Iterable[Tie]
 ) -> tuple[str, ...]:
-    """Return the nodes on which a lone pod would run together with the most of its fellows; none where that is with none."""
-    machine, fleet = core.machine, core.compiled.topology
-    room = machine.open_to(gang, _kept_for(core, [pod, *fellows]))
+    """Return the nodes on which a standalone pod would run together with the most of its peers; none where that is with none."""
+    machine, fleet = ctx.machine, ctx.compiled.topology
+    room = machine.open_to(gang, _kept_for(ctx, [pod, *peers]))
 
     [first] = gang.roles
 
@@ -271,10 +270,10 @@ def _roomiest(
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
         return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)
 
-    wanted = list(_requests(core, pod, first.request, fellows))
+    wanted = list(_requests(ctx, pod, first.request, peers))
 
     def with_most(tie: Tie, least: int) -> gangs.Gang | None:
-        """Return the pod with as many fellows as fit, if these are so many pods at least."""
+        """Return the pod with as many peers as fit, if these are so many pods at least."""
         possible = {request for request in set(wanted) if fit([request], tie)}
         able = [request for request in wanted if request in possible]
         if len(able) < least - 1 or not fit(able[: least - 1], tie):

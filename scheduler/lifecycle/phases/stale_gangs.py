@@ -9,14 +9,22 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import world
 from scheduler.gang import effects
-from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle import actions, patience
+from scheduler.lifecycle.actions import (
+    Step,
+    WakeAt,
+)
+from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import wanted_capacity
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import disruption_budgets, plan_members
 from scheduler.model import gangs, node_admission, requests
 from scheduler.node_rules import inter_pod_affinity, volume_binding
 from scheduler.objects import pods, volumes
-from scheduler.service.loop import decisions
 from scheduler.snapshot import snapshots
 from scheduler.workloads import identities, observed_gangs, well_known
+from scheduler.workloads.holds import Verdict
+from scheduler.workloads.observed_gangs import ObservedGang
 from scheduler.workloads.operators import batch_pod_groups, group_rules, task_minimums
 
 SUBGROUP_GRACE_S = 120.0
@@ -24,7 +32,7 @@ SUBGROUP_GRACE_S = 120.0
 
 
 @dataclass(slots=True, eq=False)
-class StaleSubgroups:
+class SubgroupEvictions:
     """Evicts what is left of subgroups that do no work and that their gang does not need, for gangs that then fit.
 
     Attributes
@@ -35,32 +43,32 @@ class StaleSubgroups:
         The pods of each whose grace period is over.
     """
 
-    core: decisions.Decisions
+    ctx: Context
     _since: dict[str, dict[str, float]] = field(default_factory=dict)
     _due: dict[str, list[list[pods.Pod]]] = field(default_factory=dict)
 
-    def check(self, identity: observed_gangs.Identity, now: float) -> None:
+    def step(self, identity: observed_gangs.Identity, now: float) -> Step[None]:
         """Look at the subgroups of a gang, and forget one that has ended."""
-        before, gang = self._since.pop(identity.key, {}), self.core.registry.gangs.get(identity.key)
+        before, gang = self._since.pop(identity.key, {}), self.ctx.registry.gangs.get(identity.key)
         self._due.pop(identity.key, None)
         if gang is None or identity.kind != well_known.MARKED_GROUP or gang.plan is None or gang.workload.evicted:
             return
-        if not self.core.machine.config.preempt or not (stale := self._stale(identity)):
+        if not self.ctx.machine.config.preempt or not (stale := self._stale(identity)):
             return
         since = self._since[identity.key] = {name: before.get(name, now) for name in stale}
-        grace_s = {name: batch_pod_groups.grace_s(rest, self.core.view.object) for name, rest in stale.items()}
+        grace_s = {name: batch_pod_groups.grace_s(rest, self.ctx.objects) for name, rest in stale.items()}
         due = {name: since[name] + max(SUBGROUP_GRACE_S, grace_s[name]) for name in stale}
         self._due[identity.key] = [rest for name, rest in stale.items() if now >= due[name]]
-        self.core.registry.look_at(gang, max(min(due.values()), now + patience.SAY_S))
+        yield WakeAt(gang, max(min(due.values()), now + patience.SAY_S))
         for name, rest in stale.items():
             if now >= due[name] and self._is_needed(gang, rest):
-                self.core.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, now, name, only=rest)
+                yield actions.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, name, only=rest)
                 # Its devices may make another subgroup whole, so the others get their time anew.
                 self._since[identity.key] = dict.fromkeys(stale, now)
                 return
 
     def _stale(self, identity: observed_gangs.Identity) -> dict[str, list[pods.Pod]]:
-        members, objects = self.core.known.gangs.members(identity.key), self.core.view.object
+        members, objects = self.ctx.members(identity.key), self.ctx.objects
         group = batch_pod_groups.of(members[0], objects) if members else None
         if group is None or group.kind != well_known.KAI_POD_GROUP or group.name != identity.owner:
             return {}
@@ -71,78 +79,87 @@ class StaleSubgroups:
         except ValueError:  # the gang's status says what is wrong
             return {}
 
-    def _is_needed(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> bool:
+    def _is_needed(self, gang: TrackedGang, rest: list[pods.Pod]) -> bool:
         """Return whether a waiting gang needs the room of a subgroup, alone or with that of other such subgroups."""
-        machine, tracked = self.core.machine, self.core.registry.gangs
+        machine, tracked = self.ctx.machine, self.ctx.registry.gangs
         if not (own := self._spare(gang, rest)):
             return False
         rests = ((tracked[key], each) for key, several in self._due.items() if key in tracked for each in several)
         idle = [(machine.held[other.key].gang, grant) for other, each in rests for grant in self._spare(other, each)]
         return wanted_capacity.is_needed(machine, machine.held[gang.key].gang, own, idle)
 
-    def _spare(self, gang: tracked_gangs.TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
+    def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
         """Return the grants of what is left of a subgroup; none where it may not leave."""
-        holding = self.core.holding(gang)
-        if holding is None or not gang.settled or not holding.may_leave or self.core.machine.budgets.get(gang.key):
+        holding = self.ctx.holding(gang)
+        if holding is None or not gang.settled or not holding.may_leave or self.ctx.machine.budgets.get(gang.key):
             return []
         uids = {pod.uid for pod in rest} if all(pod.replaceable for pod in rest) else set()
         return [grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in uids]
 
 
-def graced(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
-) -> observed_gangs.ObservedGang:
-    """Return a gang as it is to be planned: it waits in place no more once it has lacked pods for its grace period."""
+def hold_in_place_for_grace_period(
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
+) -> Verdict | None:
+    """Let a gang that has lost pods wait in place only for its grace period."""
     asked = workload.gang
     if asked is None:
-        return workload
+        return None
     members = [member.pod for member in workload.members]
-    grace_s = batch_pod_groups.grace_s(members, core.view.object) if asked.waits_in_place else 0.0
-    if not (0 < grace_s < math.inf and _is_stale(core, workload, asked.minimum)):
-        gang.needs_no_grace()
-        return workload
-    gang.is_stale(grace_s, now)
-    if now < gang.grace_until:
-        core.registry.look_at(gang, gang.grace_until)
-        return workload
-    return replace(workload, gang=replace(asked, waits_in_place=False))
+    grace_s = batch_pod_groups.grace_s(members, ctx.objects) if asked.waits_in_place else 0.0
+    if not (0 < grace_s < math.inf and _is_stale(ctx, workload, asked.minimum)):
+        gang.recovery.stop_grace()
+        return None
+    gang.recovery.start_grace(grace_s, now)
+    if now < gang.recovery.grace_until:
+        return Verdict(workload, gang.recovery.grace_until)
+    return Verdict(replace(workload, gang=replace(asked, waits_in_place=False)))
 
 
-def anchored(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
-) -> observed_gangs.ObservedGang:
-    """Return a gang below its minimum as one that stays where it is, unless it may start anew and would then get nodes."""
+def hold_in_place_if_restart_is_futile(
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
+) -> Verdict | None:
+    """Keep a gang below its minimum where it is, unless it may restart and would then get nodes."""
     asked = workload.gang
-    if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in core.machine.held:
-        return workload
+    if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in ctx.machine.held:
+        return None
     if not 0 < gang.count_ranked(workload) < asked.minimum:
-        return workload
-    if yields_soon(core, gang, workload) or core.budgets_against_move(gang, workload):
-        return replace(workload, gang=replace(asked, waits_in_place=True))
-    anew = _made_anew(workload, asked, core.known)
-    if anew is None or core.machine.fits_without(inter_pod_affinity.undrawn(anew), (), (gang.key,)):
-        return workload
-    return replace(workload, gang=replace(asked, anchored=True))
+        return None
+    if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
+        return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
+    anew = _made_anew(workload, asked, ctx.known)
+    if anew is None or ctx.machine.fits_without(inter_pod_affinity.undrawn(anew), (), (gang.key,)):
+        return None
+    return Verdict(replace(workload, gang=replace(asked, anchored=True)))
 
 
-def yields_soon(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
-) -> bool:
+def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> list[str]:
+    """Return the PodDisruptionBudgets that keep a gang from restarting which runs below its minimum."""
+    if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.minimum:
+        return []
+    space = workload.identity.namespace
+    budgets = {key: budget for key, budget in ctx.stored("budgets").items() if key[0] == space}
+    if budgets and ctx.victims:  # their controller may not have counted these yet
+        there = ctx.known.indexed.in_namespace(space)
+        budgets = {key: disruption_budgets.corrected(each, there, ctx.victims) for key, each in budgets.items()}
+    return disruption_budgets.forbidding(budgets, plan_members.evicted_with(ctx.known, workload)) if budgets else []
+
+
+def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
     """Return whether a pod of a gang is about to end, and to leave an open node to a new pod that may not run beside it."""
     had = set(gang.ranked)
     new = [member.pod for member in workload.members if member.pod.uid not in had]
     if not new:
         return False
-    everyone = core.known.gangs.members(identities.base(gang.workload.identity).key)
-    ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or core.overdue.text((pod,))))
+    everyone = ctx.members(identities.base(gang.workload.identity).key)
+    ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or ctx.overdue.any_of((pod,))))
     return any(
-        inter_pod_affinity.are_apart(old, pod, core.known) and not core.compiled.closes(old.node, pod.nodes)
+        inter_pod_affinity.are_apart(old, pod, ctx.known) and not ctx.compiled.closes(old.node, pod.nodes)
         for old in ending
         for pod in new
     )
 
 
-def _made_anew(workload: observed_gangs.ObservedGang, asked: gangs.Gang, known: world.World) -> gangs.Gang | None:
+def _made_anew(workload: ObservedGang, asked: gangs.Gang, known: world.World) -> gangs.Gang | None:
     """Return a gang with what volumes and other pods would ask of the successors of its running pods; None for nothing.
 
     Pods that run are read without that, so the machine would move them to nodes that they can't use. A role whose pods
@@ -176,11 +193,11 @@ def _tied(
     return request.with_nodes(lambda nodes: volumes.joined(nodes, [places, (beside,)]))
 
 
-def _is_stale(core: decisions.Decisions, workload: observed_gangs.ObservedGang, minimum: int) -> bool:
+def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:
     """Return whether a stage is below its minimum while pods run, maybe those of another stage."""
-    if core.machine.lacks_pods(workload.identity.key):
+    if ctx.machine.lacks_pods(workload.identity.key):
         return True
-    everyone = core.known.gangs.members(identities.base(workload.identity).key)
+    everyone = ctx.members(identities.base(workload.identity).key)
     return sum(_runs(member.pod) for member in workload.members) < minimum and any(map(_runs, everyone))
 
 

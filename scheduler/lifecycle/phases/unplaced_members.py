@@ -2,24 +2,25 @@
 
 import functools
 import re
-import time
 from collections.abc import Hashable
 from dataclasses import replace
 
 import numpy as np
 
 from scheduler.cluster import world
-from scheduler.common.apiserver import timestamps
 from scheduler.gang import preemptible_gangs
-from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle import patience
+from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases.operators import outranked_gangs
+from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, names
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine
-from scheduler.service.loop import decisions
 from scheduler.snapshot import admissions, snapshots
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import holds
+from scheduler.workloads.holds import Verdict
+from scheduler.workloads.observed_gangs import ObservedGang
 
 VERDICT_S = 2.0
 """kube-scheduler binds or refuses a new pod within milliseconds, and the time of its creation is in whole seconds."""
@@ -36,92 +37,107 @@ its gang plugins do, may wait for the gang itself.
 """
 
 
-def awaited(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, now: float
-) -> observed_gangs.ObservedGang:
-    """Return a gang that has not started as one that still waits, if its devices would stand idle for lack of a member."""
-    if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
-        return workload
-    living = [pod for pod in core.known.gangs.members(gang.key) if not pod.gone]
-    late, left_s = _late_pod(living)
-    if left_s > 0:
-        core.registry.look_at(gang, now + left_s)
-        return replace(workload, waiting_for=f"its {late}")
-    unplaced = [pod for pod in living if _waits_alone(pod, core.known)]
-    spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
-    if len(unplaced) <= spare:
-        return workload
-    if workload.identity in core.known.leaving.values():
-        return workload
+def hold_for_late_pod(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
+    """Hold a gang briefly for a pod set that its operator creates last: other gangs would take that one's capacity."""
+    living = _living(ctx, gang)
+    late = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
+    newest = pods.newest_created(living) if late and names.THIS_POD not in late else ""
+    left_s = ctx.seconds_until(newest, patience.BEHIND_S) if newest else 0.0
+    return holds.wait(workload, f"its {min(late)}", now + left_s) if left_s > 0 else None
+
+
+def hold_while_member_would_preempt(
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
+) -> Verdict | None:
+    """Hold a gang for whose members kube-scheduler would preempt pods of a higher-priority gang."""
     assert workload.gang is not None
-    dangers = list(filter(None, (outranked_gangs.danger(core, gang, workload.gang, pod, now) for pod in unplaced)))
-    if len(dangers) > spare:
-        return replace(workload, waiting_for=dangers[0], unbindable=True)
-    may_evict = _may_evict(core, workload)
-    if may_evict or _may_reclaim(core, workload):
-        judged = _beyond_evictions(core, gang, workload, unplaced, spare, now)
-        if judged is not workload or (may_evict and gang.key not in core.machine.held):
-            return judged
+    unplaced, spare = _needing_nodes(ctx, gang, workload)
+    held = list(filter(None, (outranked_gangs.hold_member(ctx, gang, workload.gang, pod, now) for pod in unplaced)))
+    if not held:
+        return None
+    recheck_at = min(each.recheck_at for each in held)
+    return (
+        holds.wait(workload, held[0].message, recheck_at, release=True)
+        if len(held) > spare
+        else Verdict(workload, recheck_at)
+    )
+
+
+def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
+    """Hold a gang whose devices would stand idle because members without devices have no node."""
+    unplaced, spare = _needing_nodes(ctx, gang, workload)
+    if not unplaced:
+        return None
+    may_evict = _may_evict(ctx, workload)
+    if may_evict or _may_reclaim(ctx, workload):
+        verdict = _beyond_evictions(ctx, workload, unplaced, spare, now)
+        if verdict or (may_evict and gang.key not in ctx.machine.held):
+            return verdict
     refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound) and not may_evict]
     if len(refused) > spare:
         why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
-        return replace(workload, waiting_for=why, unbindable=True)
-    unjudged, holding = [pod for pod in unplaced if not pod.unbound], core.holding(gang)
-    if holding is not None:  # its gated members go to kube-scheduler now
-        left_s = holding.since + VERDICT_S - now if unjudged else 0.0
-    else:
-        newest = pods.newest_created(pod for pod in unjudged if not pod.gates)
-        left_s = timestamps.seconds(newest) + VERDICT_S - time.time() if newest else 0.0
-    if left_s <= 0 or (holding is None and core.machine.knows(gang.key)):
-        return workload
-    core.registry.look_at(gang, now + left_s)
-    return replace(workload, waiting_for="nodes for its pods without devices")
+        return holds.wait(workload, why, release=True)
+    left_s = _until_verdict_s(ctx, gang, [pod for pod in unplaced if not pod.unbound], now)
+    return holds.wait(workload, "nodes for its pods without devices", now + left_s) if left_s > 0 else None
+
+
+def _living(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
+    return [pod for pod in ctx.members(gang.key) if not pod.gone]
+
+
+def _needing_nodes(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> tuple[list[pods.Pod], int]:
+    """Return the members without devices that lack a node, if the gang needs some, and how many it can do without."""
+    living = _living(ctx, gang)
+    unplaced = [pod for pod in living if _waits_alone(pod, ctx.known)]
+    spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
+    needed = len(unplaced) > spare and workload.identity not in ctx.known.leaving.values()
+    return unplaced if needed else [], spare
+
+
+def _until_verdict_s(ctx: Context, gang: TrackedGang, pending: list[pods.Pod], now: float) -> float:
+    """Return how long kube-scheduler may still take to bind or refuse some members."""
+    if (holding := ctx.holding(gang)) is not None:  # its gated members go to kube-scheduler now
+        return holding.since + VERDICT_S - now if pending else 0.0
+    newest = pods.newest_created(pod for pod in pending if not pod.gates)
+    return ctx.seconds_until(newest, VERDICT_S) if newest and not ctx.machine.knows(gang.key) else 0.0
 
 
 def _beyond_evictions(
-    core: decisions.Decisions,
-    gang: tracked_gangs.TrackedGang,
-    workload: observed_gangs.ObservedGang,
-    unplaced: list[pods.Pod],
-    spare: int,
-    now: float,
-) -> observed_gangs.ObservedGang:
-    """Return a gang that may evict as one that waits, if members would have no node whoever left.
+    ctx: Context, workload: ObservedGang, unplaced: list[pods.Pod], spare: int, now: float
+) -> Verdict | None:
+    """Hold a gang that may preempt, if members would have no node whoever was preempted.
 
     kube-scheduler can't be asked: it sees these pods only after the evictions.
     """
     asked = workload.gang
     assert asked is not None
-    unplaced = [inter_pod_affinity.with_near_nodes(pod, core.known) for pod in unplaced]
-    news = [pod for pod in unplaced if core.known.look_for(pod.nodes)]
+    unplaced = [inter_pod_affinity.with_near_nodes(pod, ctx.known) for pod in unplaced]
+    news = [pod for pod in unplaced if ctx.known.look_for(pod.nodes)]
     alike = {_wants(pod): pod for pod in unplaced}
-    nodeless = {wants for wants, pod in alike.items() if _has_no_node(core, asked, pod)}
+    nodeless = {wants for wants, pod in alike.items() if _has_no_node(ctx, asked, pod)}
     hopeless = [pod for pod in unplaced if _wants(pod) in nodeless]
-    if news or (hopeless and core.known.fleet_changed):  # the next turn has the labels that they select
-        core.registry.look_at(gang, now + patience.LOOK_S)
-        core.known.wake.set()
-        if any(pod.gates for pod in unplaced):  # they keep it from starting, and lose their gates unless it is whole
-            return replace(workload, gang=replace(asked, preempts=False))
-        return replace(workload, waiting_for="nodes for its pods without devices")
+    if (news or hopeless) and ctx.awaits_labels(unplaced[0].nodes):
+        if any(pod.gates for pod in unplaced):  # they keep it from starting, and lose their gates unless it is complete
+            return Verdict(replace(workload, gang=replace(asked, preempts=False)), now + patience.LOOK_S)
+        return holds.wait(workload, "nodes for its pods without devices", now + patience.LOOK_S)
     if len(hopeless) <= spare:
-        return workload
-    core.registry.look_at(gang, now + AGAIN_S)
+        return None
     why = f"room for pod {hopeless[0].name}, which needs no devices; no eviction would make that"
-    said = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
-    return replace(workload, waiting_for=why + said, unbindable=True)
+    refusal = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
+    return holds.wait(workload, why + refusal, now + AGAIN_S, release=True)
 
 
 def _wants(pod: pods.Pod) -> Hashable:
     return pod.nodes, pod.cpu_milli, pod.memory_mib, pod.priority
 
 
-def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> bool:
+def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     """Return whether no node admits a member and has its CPU and memory, even without all that may leave for its gang."""
-    machine, fleet = core.machine, core.compiled.topology
-    if len(fleet.nodes) < len(core.known.store["nodes"]):
+    machine, fleet = ctx.machine, ctx.compiled.topology
+    if len(fleet.nodes) < len(ctx.known.store["nodes"]):
         return False
     admitted = admissions.admitted(fleet, pod.nodes).both.copy()
-    admitted[[fleet.row[name] for name in core.known.live.unfit(pod.nodes) if name in fleet.row]] = False
+    admitted[[fleet.row[name] for name in ctx.known.live.unfit(pod.nodes) if name in fleet.row]] = False
 
     def able(room: snapshots.Snapshot) -> list[int]:
         fitting = admitted & (room.cpu_free >= pod.cpu_milli) & (room.memory_free >= pod.memory_mib)
@@ -134,41 +150,34 @@ def _has_no_node(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod) -> 
     rows = able(room)
     if len(rows) > FEW_NODES or gang.name in machine.held:  # that room is what its own pods leave
         return not rows
-    return all(_crowds_out(core, gang, pod, room, row) for row in rows)
+    return all(_crowds_out(ctx, gang, pod, room, row) for row in rows)
 
 
-def _crowds_out(core: decisions.Decisions, gang: gangs.Gang, pod: pods.Pod, room: snapshots.Snapshot, row: int) -> bool:
+def _crowds_out(ctx: Context, gang: gangs.Gang, pod: pods.Pod, room: snapshots.Snapshot, row: int) -> bool:
     """Return whether a gang lacks room only because its member takes CPU and memory of a node."""
-    machine, left = core.machine, room.copy()
+    machine, left = ctx.machine, room.copy()
     left.hold(snapshots.Grant(row, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, pods=0))
     fits = functools.partial(engine.fits, gang=gang, score=machine.scoring, tiers=machine.tiers)
     return not fits(left) and fits(room)
 
 
-def is_in_the_way(core: decisions.Decisions, gang: tracked_gangs.TrackedGang) -> bool:
+def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a node that is kept for a gang has become too full, with one of its own members."""
-    taken = set(filter(core.machine.foreign.is_overfull, {pod.node for pod in core.view.companions(gang.workload)}))
+    taken = set(filter(ctx.machine.foreign.is_overfull, {pod.node for pod in ctx.view.companions(gang.workload)}))
     grants = gang.placement.grants if taken and gang.placement else ()
-    return any(core.compiled.topology.nodes[grant.node].name in taken for grant in grants)
+    return any(ctx.compiled.topology.nodes[grant.node].name in taken for grant in grants)
 
 
-def _late_pod(living: list[pods.Pod]) -> tuple[str, float]:
-    """Return the late pod set that a gang lacks, and for how long it still waits for that: others would take its room."""
-    said = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
-    newest = pods.newest_created(living) if said and names.THIS_POD not in said else ""
-    return (min(said), timestamps.seconds(newest) + patience.BEHIND_S - time.time()) if newest else ("", 0.0)
-
-
-def _may_evict(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
+def _may_evict(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether less important gangs run, which may have to leave for a gang: their CPUs may be what its member lacks."""
-    machine, gang = core.machine, workload.gang
+    machine, gang = ctx.machine, workload.gang
     assert gang is not None
     return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
 
 
-def _may_reclaim(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> bool:
+def _may_reclaim(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether borrowers run, which may have to leave for a gang."""
-    machine = core.machine
+    machine = ctx.machine
     assert workload.gang is not None
     return bool(machine.config.preempt and machine.ledger.quotas and preemptible_gangs.names(machine, workload.gang))
 
@@ -180,7 +189,7 @@ def _waits_alone(pod: pods.Pod, known: world.World) -> bool:
     return not (pod.group or pod.spread or inter_pod_affinity.follows_waiting(pod, known))
 
 
-def _least(workload: observed_gangs.ObservedGang, living: list[pods.Pod]) -> int:
+def _least(workload: ObservedGang, living: list[pods.Pod]) -> int:
     """Return how many pods a gang needs, those without devices included."""
     gang = workload.gang
     assert gang is not None

@@ -1,18 +1,19 @@
 """When a gang last wrote a checkpoint, as its pods and owners say."""
 
 import math
-import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from scheduler.common.apiserver import timestamps
+from scheduler.lifecycle.views import gang_views
 from scheduler.model import names
+from scheduler.workloads import observed_gangs
 
 NEWER_S = 1.0
 """A checkpoint that is later by less is the one that was reported: the clocks of machine and cluster drift."""
 
 
-def age_s(notes: Iterable[Mapping[str, str]]) -> float:
-    """Return how many seconds ago the newest was written; infinite where none is named.
+def newest_s(notes: Iterable[Mapping[str, str]]) -> float:
+    """Return when the newest was written, in seconds since 1970; minus infinity where none is named.
 
     Raises
     ------
@@ -25,4 +26,14 @@ def age_s(notes: Iterable[Mapping[str, str]]) -> float:
             newest = max(newest, timestamps.seconds(text))
         except (ValueError, OverflowError):
             raise ValueError(text) from None
-    return max(0.0, time.time() - newest)
+    return newest
+
+
+def annotations_of(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Iterator[Mapping[str, str]]:
+    """Yield the annotations of the gang's owners and pods."""
+    owners = {workload.owner, *(member.pod.owner for member in workload.members)}
+    for owner in owners:
+        if owner.kind in gang_views.PLURALS:
+            item = view.object(owner.kind, workload.identity.namespace, owner.name) or {}
+            yield (item.get("metadata") or {}).get("annotations") or {}
+    yield from (member.pod.annotations for member in workload.members)

@@ -1,6 +1,5 @@
 """Whether a gang that waits for devices of pods that end could start on others that became free meanwhile."""
 
-import asyncio
 from collections.abc import Collection, Iterator, Mapping
 
 from scheduler.gang import capacity_search, decision_machine
@@ -21,7 +20,7 @@ def find(
     stands: plans.Plan | None,
     occupied: Collection[str],
     others: Collection[tracked_gangs.TrackedGang],
-    unbegun: Mapping[asyncio.Task[None] | None, plans.Plan | None] | None = None,
+    unbegun: Mapping[object, plans.Plan | None] | None = None,
 ) -> Names | None:
     """Return which gangs have to yield so that the pods that are not written yet fit on other devices; None if they don't.
 

@@ -8,8 +8,7 @@ is always blamed on its node.
 """
 
 import math
-import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import world
@@ -79,6 +78,7 @@ class RefusedNodes:
     _held_back: dict[str, float] = field(default_factory=dict)
     _rejected: set[str] = field(default_factory=set)
     _rejections: dict[tuple[str, Node], tuple[int, float]] = field(default_factory=dict)
+    wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def learn_rejected(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Remember the nodes whose kubelets did not admit pods of a gang: controllers make others at once, without end."""
@@ -117,14 +117,14 @@ class RefusedNodes:
             there = {pod.uid for pod in planned if pod.node == name}
             storage = storage_inputs.of([pod for pod in refused if pod.uid in there], name, self.known)
             if may_part and not (storage and storage.unmade) and len(there) > 1 and (again or not there <= late):
-                self._apart[key] = now + for_s, timestamps.timestamp(time.time() + for_s)
+                self._apart[key] = now + for_s, timestamps.timestamp(self.wall_clock() + for_s)
                 if len(there & late) == 1:
                     continue
             node = self._closed_nodes.get(key, {}).get(name)
             if node is None or now >= node.until or node.beside.isdisjoint(late):  # else these are of the same try
                 count = self._rejected_again(key, name, now) if rejected else 0
                 closed_s = REJECTED.pause_s(count) if rejected else for_s
-                reopens = timestamps.timestamp(time.time() + closed_s)
+                reopens = timestamps.timestamp(self.wall_clock() + closed_s)
                 node = ClosedNode(now + closed_s, frozenset(), rejected, count > 1, reopens)
             beside = self._pods_on(name) - late
             self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside, storage=storage)
@@ -177,7 +177,9 @@ class RefusedNodes:
     def delay_s(self, workload: observed_gangs.ObservedGang) -> float:
         """Return what is left of a gang's preemption delay; 0 for nothing."""
         members = (member.pod for member in workload.members)
-        return max(0.0, batch_pod_groups.evicts_from(members, gang_views.GangView(self.known).object) - time.time())
+        return max(
+            0.0, batch_pod_groups.evicts_from(members, gang_views.GangView(self.known).object) - self.wall_clock()
+        )
 
     def apply(self, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:
         """Return a gang as it is to be planned: without nodes that are closed to it; maybe no gang may be evicted for it."""

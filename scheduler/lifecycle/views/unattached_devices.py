@@ -7,7 +7,7 @@ from scheduler.objects import claims
 from scheduler.workloads import plans
 
 
-def awaited(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> tuple[list[str], list[str]]:
+def pending(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> tuple[list[str], list[str]]:
     """Return the devices of some pods that are not attached yet, and the conditions that their drivers have still to set."""
     missing = {
         f"{pod.node}/{device.device}": device.missing

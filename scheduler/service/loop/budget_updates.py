@@ -2,13 +2,15 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from scheduler.cluster import mirror
 from scheduler.gang import events
-from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import disruption_budgets
-from scheduler.service.loop import decisions
+from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle.views import disruption_budgets, plan_members
+
+if TYPE_CHECKING:
+    from scheduler.service.loop import decisions
 
 BUDGETS = "budgets"
 """The kind of the mirror."""
@@ -21,7 +23,7 @@ class BudgetUpdates:
     The status of a budget is behind our own evictions: it is read as it will be when its controller has counted them.
     """
 
-    core: decisions.Decisions
+    core: "decisions.Decisions"
     _budgets: dict[str, dict[str, Mapping[str, Any]]] = field(default_factory=dict)
     _moved: set[str] = field(default_factory=set)
     _leaving: dict[str, set[str]] = field(default_factory=dict)
@@ -58,7 +60,7 @@ class BudgetUpdates:
                 if gang.workload.identity.namespace in moved:
                     self.update_gang(gang, now)
                     if self.core.machine.lacks_pods(gang.key):  # a budget may have kept it from moving
-                        self.core.registry.look_at(gang, now + decisions.RENEW_S)
+                        self.core.registry.look_at(gang, now + patience.RENEW_S)
 
     def update_gang(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Look at one gang, whose pods may have changed."""
@@ -68,7 +70,7 @@ class BudgetUpdates:
         had = machine.common_budgets.covers.get(gang.key, ())
         if gang.key not in machine.held:
             return
-        members = self.core.executor.leaving_with(gang.workload)
+        members = plan_members.evicted_with(self.core.known, gang.workload)
         broken = disruption_budgets.broken(budgets, members)
         if not (broken or budgets or had or gang.key in machine.budgets):
             return

@@ -17,23 +17,28 @@ from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, queue_config, run_times
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import (
-    adoptions,
     gang_registry,
-    gang_updates,
     node_shortages,
     patience,
-    reservation_requests,
     tracked_gangs,
     unschedulable_nodes,
 )
 from scheduler.lifecycle.phases import pending_followers, podless_groups
-from scheduler.lifecycle.views import gang_views, refused_nodes, scheduler_signs, workload_priorities
+from scheduler.lifecycle.views import gang_views, scheduler_signs
 from scheduler.model import reasons
 from scheduler.objects import kueue
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
 from scheduler.record import journals
-from scheduler.service.loop import budget_updates, capacity_offers, decisions, executors, usage_updates, verifiers
+from scheduler.service.loop import (
+    capacity_offers,
+    decisions,
+    executors,
+    gang_updates,
+    reservation_requests,
+    usage_updates,
+    verifiers,
+)
 from scheduler.workloads import observed_gangs
 
 AGING_S = 60.0
@@ -45,12 +50,11 @@ REST_S = 0.01
 TURN_S = 0.25
 """The extender waits so long at most for a turn: kube-scheduler's usual patience with it is 1 s."""
 
-RETRY_S = decisions.RETRY_S
 
-PATIENCE_S = 30.0
+PATIENCE_S = patience.INCOMPLETE_S
 """A gang without all its pods says so after this: its size may be mistyped, or a pod of it refused."""
 
-RESPAWN_S = 120.0
+RESPAWN_S = patience.RESPAWN_S
 """Devices of an evicted gang are kept so long for the pods that its owner recreates."""
 
 
@@ -71,7 +75,7 @@ class Settings:
     policy: scoring_policies.ScoringPolicy
     target: targets.TargetWorkload | None = None
     owned: bool = True
-    bind_s: float = 300.0
+    bind_s: float = patience.BIND_S
 
 
 @dataclass(slots=True, eq=False)
@@ -108,9 +112,8 @@ class ControlLoop:
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
-    _gangs: gang_updates.GangUpdates = field(init=False)
-    _budgets: budget_updates.BudgetUpdates = field(init=False)
-    _closed: unschedulable_nodes.ClosedNodes = field(init=False)
+    _gangs: gang_updates.GangSync = field(init=False)
+    _closed: unschedulable_nodes.UnschedulableNodes = field(init=False)
     _podless: podless_groups.PodlessGroups = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
@@ -175,7 +178,7 @@ class ControlLoop:
         yield from self._usage.count_crowd(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_taints(now)
-        pending_followers.restore(self.core, now)
+        self.core.run(pending_followers.reserve_again(self.core, now), now)
 
     async def run(self) -> None:
         """Take turns until cancelled."""
@@ -205,11 +208,11 @@ class ControlLoop:
         self._usage.update_foreign_usage(now)
         self._usage.update_conflicts(now)
         if self.leads:
-            self._closed.update(now)
+            self.core.run(self._closed.step(now), now)
             self._reservations.take(now)
             self._update_overdue(now)
             self._gangs.update_gangs(now)
-            self._budgets.update(now)
+            self.core.budgets.update(now)
         self._tick(now)
         if self.leads:
             self._reservations.answer(now)
@@ -253,7 +256,7 @@ class ControlLoop:
     def runs_for(self, key: str, reserver: str) -> None:
         """Have the check of a Workload follow a gang to which an earlier leader has given its devices."""
         if key in self.tracked:
-            self.tracked[key].runs_for(reserver)
+            self.tracked[key].promised = reserver
 
     def cancel(self, reserver: str) -> None:
         """Give a reservation back, unless its pods have come."""
@@ -290,21 +293,13 @@ class ControlLoop:
         self._usage = usage_updates.UsageUpdates(
             self.known, self.core, self.foreign, self.verifier, settings.policy, settings.target
         )
-        self._closed = unschedulable_nodes.ClosedNodes(self.core)
-        self._budgets = budget_updates.BudgetUpdates(self.core)
-        priorities = workload_priorities.WorkloadPriorities(self.known)
-        signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
-        self.known.listeners += (self._budgets.take, priorities.take, signs.take)
-        self._gangs = gang_updates.GangUpdates(
-            self.core,
-            self._usage,
-            adoptions.Adoptions(self.core, self.foreign, self.leads),
-            self._budgets,
-            refused_nodes.RefusedNodes(self.known),
-            signs,
-            priorities,
-            patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s),
-        )
+        self._closed = unschedulable_nodes.UnschedulableNodes(self.core)
+        core = self.core
+        core.leads, core.foreign = self.leads, self.foreign
+        core.signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
+        core.patience = patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s)
+        self.known.listeners += (core.budgets.take, core.priorities.take, core.signs.take)
+        self._gangs = gang_updates.GangSync(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._podless = podless_groups.PodlessGroups(self.known, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
@@ -384,7 +379,7 @@ class ControlLoop:
         if compiled is not before or self._holders_changed:  # nodes and claims change words where no room changes
             self._told_of, self._holders_changed = compiled, False
             self.rooms.forget()
-            self.core.registry.room_changed(now + decisions.RENEW_S)
+            self.core.registry.room_changed(now + patience.RENEW_S)
         if before is not None and compiled.rejected != before.rejected:  # a refusal for good names the nodes left out
             self.core.registry.fleet_changed()
         for key, offer in self.rooms.turn(self.machine, now):
@@ -401,7 +396,7 @@ class ControlLoop:
         retold, self.executor.retold = self.executor.retold, set()
         for gang in (self.tracked[key] for key in sorted(retold) if key in self.tracked):
             if not gang.workload.evicted:
-                node_shortages.NodeShortages(self.core).check(gang, now)
+                self.core.run(node_shortages.update_conditions(self.core, gang, now), now)
 
     def _grow_again(self, now: float) -> None:
         """Have gangs that run without all their pods ask again if room appeared."""

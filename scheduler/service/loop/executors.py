@@ -5,22 +5,30 @@ Nothing here decides. Each method returns at once; the control loop gets the res
 
 import asyncio
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 import aiohttp
 
-from scheduler.cluster import mirror, ownership, shared_claims
+from scheduler.cluster import shared_claims
 from scheduler.common.apiserver import errors
 from scheduler.gang import effects
-from scheduler.lifecycle import observers, patience, tracked_gangs
-from scheduler.lifecycle.views import scheduler_signs, used_quotas
+from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle.views import occupied_devices, plan_members, scheduler_signs, used_quotas
 from scheduler.messages import gang_messages, job_advice, reservation_answer, share_advice
 from scheduler.model import names, reasons
-from scheduler.objects import claims, pods
+from scheduler.objects import pods
 from scheduler.workloads import identities, observed_gangs, outlines, plans, well_known
 from scheduler.workloads.operators import batch_pod_groups, pod_groups, task_minimums
-from scheduler.writer import devices_free, evictors, fenced_client, gang_reports, kubernetes_events, plan_writer
+from scheduler.writer import (
+    devices_free,
+    evictors,
+    fenced_client,
+    gang_reports,
+    kubernetes_events,
+    observers,
+    plan_writer,
+)
 
 NAMED = 3
 """Pods that an Event names."""
@@ -89,7 +97,7 @@ class Executor(gang_reports.GangReports):
     observer: observers.Observer = field(default_factory=observers.Observer)
     members: dict[str, str] = field(default_factory=dict)
     members_node: dict[str, str] = field(default_factory=dict)
-    unbegun: dict[asyncio.Task[None] | None, plans.Plan | None] = field(default_factory=dict)
+    unbegun: dict[object, plans.Plan | None] = field(default_factory=dict)
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None, kw_only=True)
@@ -136,22 +144,6 @@ class Executor(gang_reports.GangReports):
             for claim in pod.claims:
                 self.members.pop(claim.uid, None)
                 self.known.receivers.pop(claim.uid, None)
-
-    def seen_pods(self, namespace: str, planned: plans.PlannedPod) -> Iterator[tuple[mirror.Key, pods.Pod]]:
-        """Yield the pod of a plan, if it still is the same one, and those that share its claims."""
-        key = namespace, planned.name
-        pod = self.known.pod(key)
-        if pod is not None and pod.uid == planned.uid:
-            yield key, pod
-            yield from (((other.namespace, other.name), other) for other in shared_claims.sharing(pod, self.known))
-
-    def seen_claims(self, namespace: str, planned: plans.PlannedPod) -> Iterator[tuple[mirror.Key, claims.Claim]]:
-        """Yield the claims of a planned pod, those that still are the same."""
-        for own in planned.claims:
-            key = namespace, own.name
-            claim = self.known.claim(*key)
-            if claim is not None and claim.uid == own.uid:
-                yield key, claim
 
     def write(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         """Have a plan written once no other claim has its devices."""
@@ -366,7 +358,7 @@ class Executor(gang_reports.GangReports):
     def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:
         """Have gated pods look like those that kube-scheduler has no node for."""
         for pod in waiting:
-            self._show(pod, "Unschedulable", gang_messages.no_nodes(why, alone))
+            self._show(pod, "Unschedulable", scheduler_signs.no_nodes(why, alone))
 
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
         """Have pods look as the API server made them."""
@@ -410,28 +402,11 @@ class Executor(gang_reports.GangReports):
                 self.staying.add(gang.key)
             return stays
 
-        members = self.leaving_with(gang.workload)
+        members = plan_members.evicted_with(self.known, gang.workload)
         text = gang_messages.evicted(gang, reason, lost_gpu_s, spared)
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, text)
         moved = reason is effects.Eviction.MOVED
         self._later(f"evict {gang.key}", self.evictor.evict(members, reason.value, politely=moved, is_spared=is_spared))
-
-    def leaving_with(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
-        """Return all pods that the eviction of a gang takes."""
-        members = (member.pod for member in workload.members if not member.pod.gone)
-        every = *members, *self._without_devices(workload), *shared_claims.guests(workload, self.known)
-        return list({pod.uid: pod for pod in every}.values())
-
-    def _without_devices(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
-        """Return the running pods of a gang that are not planned for: they ask for no devices, or use another's."""
-        planned = {member.pod.uid for member in workload.members}
-        others = self.known.gangs.members(workload.identity.key)
-        running = (pod for pod in others if pod.node and not (pod.gone or pod.uid in planned))
-        return [
-            pod
-            for pod in running
-            if not pod.claims or ownership.foreign(pod, self.known) or shared_claims.holder(pod, self.known) is not None
-        ]
 
     def go_on_evicting(self, workload: observed_gangs.ObservedGang) -> None:
         """Have what is left of an evicted gang deleted; a pod that was recreated, and has our gate yet, stays.
@@ -439,7 +414,7 @@ class Executor(gang_reports.GangReports):
         A move waits for disruption budgets as long as no pod has left.
         """
         alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
-        beside = *self._without_devices(workload), *shared_claims.guests(workload, self.known)
+        beside = plan_members.unplanned(self.known, workload)
         alive += [pod for pod in beside if pod.evicted and not pod.deleting]
         left = [pod for pod in alive if pod.evicted or names.GATE not in pod.gates]
         if left and workload.identity.key not in self.staying:
@@ -520,7 +495,7 @@ class Executor(gang_reports.GangReports):
     # Tasks.
 
     def _write_by(self, gang: tracked_gangs.TrackedGang, task: asyncio.Task[None]) -> None:
-        gang.written_by(task)
+        gang.task = task
         self._keep(task)
 
     async def _write(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
@@ -566,7 +541,7 @@ class Executor(gang_reports.GangReports):
                     self.retold.add(gang.key)
                     self.known.wake.set()
 
-            if devices_free.holders(self.known, new):  # other devices do not help against the rules of victims
+            if occupied_devices.holders(self.known, new):  # other devices do not help against the rules of victims
                 self.late.add(gang.key)
             self.retold.add(gang.key)
             self.known.wake.set()
@@ -582,7 +557,7 @@ class Executor(gang_reports.GangReports):
         if gang.gets_record(grows=before is not None):
             await self.writer.start(gang.workload, new, before)
             return
-        claimed = [claim for pod in new.pods for _, claim in self.seen_claims(new.identity.namespace, pod)]
+        claimed = list(plan_members.claims_of(self.known, new.identity.namespace, new.pods))
         if len(claimed) != sum(len(pod.claims) for pod in new.pods):
             raise plan_writer.StartFailed("its claim is gone")
         await self.writer.start_lone(new, claimed[0] if claimed else None)

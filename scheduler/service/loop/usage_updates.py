@@ -42,6 +42,9 @@ class UsageUpdates:
     _nodes: pending_daemons.Nodes = field(default_factory=dict)
     _settled: dict[str, pods.Pod] = field(default_factory=dict, init=False)  # reported, and the same in any fleet
 
+    def __post_init__(self) -> None:
+        self.core.count_foreign_usage = self.update_foreign_usage
+
     def begin(self, now: float) -> None:
         """Report what is closed before any gang is looked at: nodes, and tainted devices that no pod holds.
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 import prometheus_client
 
 from scheduler.gang import effects, events
-from scheduler.lifecycle import observers, timelines
+from scheduler.writer import observers, timelines
 
 TURN_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0, 5.0)
 DECISION_S = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0)

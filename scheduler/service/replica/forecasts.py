@@ -9,7 +9,6 @@ import structlog
 
 from scheduler.forecast import past_forecasts, past_gangs, start_times
 from scheduler.gang import effects, events
-from scheduler.lifecycle import observers
 from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import forecast_grounds, wording
 from scheduler.model import causes
@@ -17,7 +16,7 @@ from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import forecast_workers
 from scheduler.workloads import observed_gangs, well_known
-from scheduler.writer import devices_free
+from scheduler.writer import devices_free, observers
 
 REST_S = 15.0
 """Between two forecasts, and before the first of a gang: most start sooner."""

@@ -15,7 +15,6 @@ from scheduler.cluster import fabric_file, fleet, node_domains, world
 from scheduler.common.apiserver import client, errors
 from scheduler.gang import decision_machine, queue_config
 from scheduler.kueue import check_controller, reservations
-from scheduler.lifecycle import observers
 from scheduler.lifecycle.views import gang_views
 from scheduler.policies import quota_documents, quota_files
 from scheduler.record import journals
@@ -29,7 +28,7 @@ from scheduler.service.replica import (
     run_time_records,
     server_releases,
 )
-from scheduler.writer import event_recorder, evictors, fenced_client, plan_writer, recovery
+from scheduler.writer import event_recorder, evictors, fenced_client, observers, plan_writer, recovery
 
 LEFT_OUT_NAMED = 8
 """Nodes that can't be planned on are named in the log at the start, so many of them."""

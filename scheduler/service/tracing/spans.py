@@ -22,9 +22,9 @@ from opentelemetry.trace import (
 from opentelemetry.util import types
 
 from scheduler.gang import effects
-from scheduler.lifecycle import observers, timelines
 from scheduler.messages import refusal_messages
 from scheduler.service.tracing import context
+from scheduler.writer import observers, timelines
 
 MAX_NOTES = 16
 """Events kept of one gang until they are written into a span."""

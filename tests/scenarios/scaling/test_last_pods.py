@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.lifecycle import missing_pods
+from scheduler.lifecycle.views import unbound_pods
 from scheduler.writer import gang_reports
 from tests.support import live, scenarios, towns
 from tests.support.scenarios import make_owned_pod, message
@@ -65,8 +66,8 @@ async def released_and_alone(town):
 
 def test_a_gang_whose_devices_another_has_got_is_tried_again_without_haste(tmp_path, monkeypatch, conflicts):
     """The gang is made to give back what the claim of its pod still has."""
-    monkeypatch.setattr(missing_pods, "_unbound", lambda gang: [])
-    monkeypatch.setattr(missing_pods.MissingPods, "_frees_succeeded", lambda *given: False)
+    monkeypatch.setattr(unbound_pods, "ungated", lambda gang: [])
+    monkeypatch.setattr(missing_pods, "_release_succeeded", lambda *given: iter(()))
 
     async def play(town):
         await released_and_alone(town)

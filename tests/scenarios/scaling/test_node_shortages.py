@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.lifecycle import node_shortages
-from scheduler.messages import gang_messages
+from scheduler.lifecycle.views import scheduler_signs
 from scheduler.model import names
 from scheduler.writer import pod_writer
 from tests.support import live
@@ -51,7 +51,7 @@ async def test_a_gang_that_lacks_nodes_is_unschedulable_and_keeps_its_gate(home:
     await home.until(shown)
     for pod in (await home.pods()).values():
         assert {"name": names.GATE} in pod["spec"]["schedulingGates"]
-        assert pod["status"]["conditions"][0]["message"].removeprefix(gang_messages.NO_NODES), "what is missing"
+        assert pod["status"]["conditions"][0]["message"].removeprefix(scheduler_signs.NO_NODES), "what is missing"
 
 
 async def test_a_busy_api_server_learns_of_the_shortage_later(

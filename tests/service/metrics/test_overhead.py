@@ -12,9 +12,9 @@ from scheduler.cluster import mirror
 from scheduler.common.http import extender_messages
 from scheduler.common.telemetry import span_exports
 from scheduler.gang import effects, events
-from scheduler.lifecycle import observers
 from scheduler.web import server
 from scheduler.web.extender_api import extenders
+from scheduler.writer import observers
 from tests.support import live
 from tests.web import given
 

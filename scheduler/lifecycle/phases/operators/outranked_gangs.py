@@ -4,48 +4,47 @@ from collections.abc import Iterator
 
 from scheduler.cluster import world
 from scheduler.gang import decision_machine, preemptible_gangs
-from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle import patience
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, names
 from scheduler.objects import pods
-from scheduler.service.loop import decisions
 from scheduler.snapshot import admissions
+from scheduler.workloads import holds
 
 
-def danger(
-    core: decisions.Decisions, gang: tracked_gangs.TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float
-) -> str:
-    """Say what a gated member without devices waits for, if it has room only in the place of such a gang; "" else.
+def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> holds.Gated | None:
+    """Hold a gated member without devices that has capacity only in the place of such a gang.
 
-    Its gang is looked at again: no pod of it changes when there is room.
+    The hold has to be asked again: no pod of its gang changes when there is capacity.
     """
-    machine, fleet = core.machine, core.compiled.topology
-    if names.GATE not in member.gates or not member.preempts or len(fleet.nodes) < len(core.known.store["nodes"]):
-        return ""
+    machine, fleet = ctx.machine, ctx.compiled.topology
+    if names.GATE not in member.gates or not member.preempts or len(fleet.nodes) < len(ctx.known.store["nodes"]):
+        return None
     exposed = [
         each for each in machine.held if each.gang.in_pods < member.priority and each.gang.priority > asked.priority
     ]
     if not exposed:
-        return ""
-    if core.known.awaits_labels(member.nodes):
-        core.registry.look_at(gang, now + patience.LOOK_S)
-        return f"the labels of the nodes for pod {member.name}"
+        return None
+    if ctx.known.awaits_labels(member.nodes):
+        return holds.Gated(now + patience.LOOK_S, f"the labels of the nodes for pod {member.name}")
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
     leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.in_pods for each in exposed)
     usable = admissions.admitted(fleet, member.nodes).both & machine.snapshot.up
     if (usable & _has_room(machine, member, leaving, least)).any():
-        return ""
+        return None
     theirs = {each.gang.name for each in exposed}
     nodes = sorted({fleet.nodes[row].name for each in exposed for row in each.placement.nodes if usable[row]})
     hit = (
-        core.known.holders.get(pod.uid) for node in nodes for pod in _victims(core.known, member, node, leaving, theirs)
+        ctx.known.holders.get(pod.uid) for node in nodes for pod in _victims(ctx.known, member, node, leaving, theirs)
     )
     other = next((name for name in hit if name in theirs), "")
     if not other:
-        return ""
-    core.registry.look_at(gang, now + patience.BEHIND_S)
-    return (
+        return None
+    return holds.Gated(
+        now + patience.BEHIND_S,
         f"room for pod {member.name}, which needs no devices; kube-scheduler would evict pods of the more important gang "
-        f"{other} for it, since their own priority is lower"
+        f"{other} for it, since their own priority is lower",
     )
 
 

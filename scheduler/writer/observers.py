@@ -14,8 +14,9 @@ import structlog
 
 from scheduler.cluster import mirror
 from scheduler.gang import effects, events
-from scheduler.lifecycle import timelines, tracked_gangs
+from scheduler.lifecycle import tracked_gangs
 from scheduler.workloads import observed_gangs, plans
+from scheduler.writer import timelines
 
 BOUND = "pods"
 """The kind whose changes show bindings."""

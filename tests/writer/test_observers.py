@@ -7,12 +7,13 @@ import pytest
 
 from scheduler.cluster import mirror
 from scheduler.gang import effects, events
-from scheduler.lifecycle import observers, timelines, tracked_gangs
+from scheduler.lifecycle import tracked_gangs
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.service import history
 from scheduler.workloads import observed_gangs, plans
+from scheduler.writer import observers, timelines
 
 GANG = gangs.Gang("ml/g", (gangs.Role("worker", 2, requests.PodRequest(gpus=8)),))
 IDENTITY = observed_gangs.Identity("ml", "g", "Annotated")

@@ -11,9 +11,9 @@ from collections.abc import Container
 from dataclasses import dataclass, replace
 
 from scheduler.cluster import unpinned_pods, world
+from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans, well_known
-from scheduler.writer import fenced_client
 
 MOST_NODES = 100
 """kube-scheduler tries every node for a pod without a pin. So many it tries for any other pod, too."""
@@ -56,4 +56,4 @@ def is_displaced(pod: pods.Pod, known: world.World) -> bool:
     waits = not (pod.node or pod.gates or pod.gone) and (pod.loose or not pod.pinned)
     if not waits or claim is None or claim.rows is not None:
         return False
-    return fenced_client.TERM in (claim.annotations or {}) or (pod.loose and claim.uid not in known.holders)
+    return names.TERM in (claim.annotations or {}) or (pod.loose and claim.uid not in known.holders)

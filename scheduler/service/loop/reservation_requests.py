@@ -1,24 +1,19 @@
-"""Keeps devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
+"""Takes the requests of Kueue's admission check, answers them, and reports what their gangs wait for."""
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import mirror
-from scheduler.gang import events, replacements
-from scheduler.gang.constraints import growing_gangs
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.lifecycle import gang_updates, patience, tracked_gangs
+from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
 from scheduler.lifecycle.phases import queued_groups
 from scheduler.lifecycle.phases.operators import unannotated_pods
 from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import gang_messages, refusal_messages, reservation_answer
-from scheduler.model import causes, gangs, names, reasons
+from scheduler.model import names
 from scheduler.objects import kueue, pods
-from scheduler.placement import placements
-from scheduler.placement.packing import assigned_domains
-from scheduler.service.loop import capacity_offers, decisions
-from scheduler.snapshot import admissions, snapshots
+from scheduler.service.loop import capacity_offers, decisions, gang_updates
 from scheduler.workloads import identities, observed_gangs
 
 ASKS_AGAIN_S = 60.0
@@ -51,7 +46,7 @@ class ReservationRequests:
     """
 
     core: decisions.Decisions
-    updates: gang_updates.GangUpdates
+    updates: gang_updates.GangSync
     asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _untold: dict[str, float] = field(default_factory=dict)
     _unasked: dict[str, float] = field(default_factory=dict)
@@ -99,7 +94,7 @@ class ReservationRequests:
                 self._end_prebuilt(workload, reserver, now)
                 continue
             for gang in self.core.registry.reserved_for(reserver):
-                self._withdraw(gang, now)
+                self.core.run(kueue_reservations.release(self.core, gang, now), now)
             for key in [key for key, uid in self._growing.items() if uid == reserver]:
                 self._end_growth(key)
 
@@ -110,7 +105,7 @@ class ReservationRequests:
     def _end_prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Forget that gang, also where only its record is left to say that it had no room."""
         if (gang := self._prebuilt(workload, reserver)) is not None:
-            self._withdraw(gang, now)
+            self.core.run(kueue_reservations.release(self.core, gang, now), now)
         for key, (uid, gang) in list(self.core.declined.items()):
             if uid == reserver and _is_other_job(gang, workload):
                 del self.core.declined[key]
@@ -120,7 +115,7 @@ class ReservationRequests:
         """Have a gang say no more that it has no room to grow: no change of its pods may follow."""
         gang = self.core.registry.gangs.get(key)
         if self._growing.pop(key, "") and gang is not None:
-            gang.may_grow("")
+            gang.growth = ""
             self.core.registry.look_again(gang)
 
     def answer(self, now: float) -> None:
@@ -136,7 +131,7 @@ class ReservationRequests:
                 if isinstance(answer, reservation_answer.Wait):
                     self.core.declined[key] = gang.reserver, gang
                     self._unasked[key] = now + ASKS_AGAIN_S
-                self._withdraw(gang, now, keep_record=True)
+                self.core.run(kueue_reservations.release(self.core, gang, now, keep_record=True), now)
         self._say_unasked(now)
         self._forget_ended()
         self._say_kept(now)
@@ -222,7 +217,7 @@ class ReservationRequests:
         if why := unannotated_pods.text(self.core.known, gang.workload.identity, workload):
             self.core.executor.came(gang.reserver)
             self.core.executor.reword(gang.reserver, why)
-            self._withdraw(gang, now)
+            self.core.run(kueue_reservations.release(self.core, gang, now), now)
             self.core.known.wake.set()
         return bool(why)
 
@@ -243,20 +238,14 @@ class ReservationRequests:
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
         """Ask for devices for a gang without pods."""
         self.updates.catch_up(workload, now)
-        gang = self.updates.track(workload)
-        if _is_superseded(gang, workload):
-            self._change(gang, workload, reserver, now)
-        moves = self._moves(gang, workload) or _is_superseded(gang, workload)
-        if moves:
-            self.updates.end(gang, now, keep_record=True)
-            gang = self.updates.track(workload)
+        gang, moves = self.core.run(kueue_reservations.prepare(self.core, workload, reserver, now), now)
         waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
         self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
         self._obstacles.pop(gang.key, None)
         self._unrecorded[gang.key] = now + patience.SAY_S
-        more = self._more(gang, workload)
+        more = kueue_reservations.count_growth(self.core, gang, workload)
         if more:
-            refusal = self._no_room_to_grow(gang, workload)
+            refusal = kueue_reservations.refusal_to_grow(self.core, gang, workload)
             self.core.executor.say_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver
@@ -273,7 +262,7 @@ class ReservationRequests:
         elif not self.core.machine.knows(gang.key) and workload.gang is not None:
             gang.see(workload)
             prebuilt = self._prebuilt(workload, reserver)
-            self.core.submit(workload, now, instead_of=prebuilt.key if prebuilt else "")
+            self.core.run(transitions.submit(self.core, workload, now, prebuilt.key if prebuilt else ""), now)
         self._refuse_at_once(gang)
 
     def _refuse_at_once(self, gang: tracked_gangs.TrackedGang) -> None:
@@ -289,116 +278,9 @@ class ReservationRequests:
         if any(each.uid == gang.reserver and not each.admitted for each in workloads):
             self.core.executor.answer(gang.reserver, self.core.answers[gang.key])
 
-    def _change(
-        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang, reserver: str, now: float
-    ) -> None:
-        """Exchange what is kept in one step where there is room: gangs that wait would take what is given back first."""
-        if gang.placement is not None and workload.gang is not None:
-            gang.reserved_by(reserver)
-            gang.see(workload)
-            self.core.decide(events.GangChanged(workload.gang), now)
-            if holding := self.core.holding(gang):
-                gang.holds(holding.placement)
-            self.core.answers.pop(gang.key, None)
-
-    def _moves(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether the pods of a gang end, and the next ones can't have their places.
-
-        Kueue admits an evicted Workload again while its pods still end, maybe for other nodes.
-        """
-        if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
-            return False
-        holding = self.core.holding(gang)
-        if holding is None or any(self.core.known.live.node(pod.node) is None for pod in gang.plan.pods):
-            return True
-        return not _suits(holding.placement, workload.gang, self.core.machine.open_to(workload.gang))
-
-    def _more(self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> int:
-        """Return how many more pods are asked for than run; 0 for a gang that does not run."""
-        holding = self.core.holding(gang)
-        if gang.plan is None or holding is None or workload.gang is None:
-            return 0
-        return max(0, workload.gang.size - len(holding.placement.grants))
-
-    def _no_room_to_grow(
-        self, gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang
-    ) -> reasons.Rejection | None:
-        """Return why a gang that runs can't have as many pods as is asked; nothing is reserved for the new ones."""
-        machine, asked = self.core.machine, workload.gang
-        assert asked is not None
-        beyond = machine.beyond_quota(asked)
-        if beyond is not None:
-            return beyond
-        before = machine.held[gang.key].placement
-        kept = dict(enumerate(before.grants))
-        chosen = replacements.choices(before, kept)
-        answer = machine.fill(machine.open_to(asked), machine.asked(asked), kept, chosen)
-        if not isinstance(answer, reasons.Rejection):
-            return None
-        if machine.foreign.ending and growing_gangs.Growth(machine, asked, tuple(kept)).is_possible_soon():
-            return answer.followed_by(causes.PODS_TERMINATING)
-        return answer
-
-    def _withdraw(self, gang: tracked_gangs.TrackedGang, now: float, keep_record: bool = False) -> None:
-        """Keep nothing for a gang without pods any more; one with pods is looked at as any other.
-
-        Parameters
-        ----------
-        keep_record : bool
-            Its GangPlacement, which says why there is no room, stays for people to read.
-        """
-        gang.end_reservation()
-        if gang.plan is None and all(member.pod.gone for member in gang.workload.members):
-            self.updates.end(gang, now, keep_record)
-            return
-        if gang.plan is None and not gang.workload.complete and self.core.machine.knows(gang.key):
-            gang.reopen()
-            self.core.decide(events.GangCancelled(gang.key), now)
-        self.core.registry.look_again(gang)
-
 
 def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
     return identities.base(gang.workload.identity).key != identities.base(workload.identity).key
-
-
-def _is_superseded(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether another Workload of the job has asked for other pods, which have not come.
-
-    Kueue gives the next Workload of an elastic job its quota before it ends the last one.
-    """
-    asked = gang.placement.gang if gang.placement is not None else gang.workload.gang
-    return bool(gang.reserver) and gang.plan is None and asked != workload.gang
-
-
-def _suits(held: placements.Placement, asked: gangs.Gang, room: snapshots.Snapshot) -> bool:
-    """Return whether each rank of an admission may have the node and the devices that this rank holds.
-
-    The two gangs can't be compared: pods name their places by node selectors, and an admission by flavours and domains.
-    """
-    fleet = room.topology
-    if _devices(held.gang) != _devices(asked) or assigned_domains.broken(fleet, asked, held.grants):
-        return False
-    fit = {wanted: admissions.admitted(fleet, wanted).lasting & room.up for wanted in admissions.asked_by(asked)}
-    picks = held.choices or (0,) * len(held.grants)
-    for (_, role, _), grant, pick, place in zip(asked.ranks(), held.grants, picks, _places(asked), strict=False):
-        request = (role.request, *role.request.alternatives)[pick]
-        assigned = (admissions.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
-        if not (fit[request.nodes][grant.node] and all(at and at.start <= grant.node < at.stop for at in assigned)):
-            return False
-    return True
-
-
-def _devices(gang: gangs.Gang) -> list[object]:
-    """Return by rank which devices a pod asks for, in each of its alternatives."""
-    ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.ranks())
-    return [[(way.gpus, way.gpu_milli, way.mig, way.nics) for way in own] for own in ways]
-
-
-def _places(gang: gangs.Gang) -> Iterator[str]:
-    """Yield by rank the domain that is assigned to a pod, "" for none."""
-    for role in gang.roles:
-        for place in role.places or (gangs.Place("", role.count),):
-            yield from [place.domain] * place.count
 
 
 def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:

@@ -1,0 +1,66 @@
+"""The holds, in the order in which they apply. Each may make a gang wait, or change what it asks for.
+
+A hold sees the gang as those before it have left it. One that makes it wait makes it incomplete, so most later ones pass.
+"""
+
+from collections.abc import Callable
+from typing import Any, cast
+
+from scheduler.cluster import foreign_devices
+from scheduler.lifecycle.actions import Step, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import closed_queues, group_minimum, self_affinity, stale_gangs, unplaced_members
+from scheduler.lifecycle.phases.operators import spark_drivers, spark_executors
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.workloads import holds
+from scheduler.workloads.holds import Verdict
+from scheduler.workloads.observed_gangs import ObservedGang
+
+Hold = Callable[[Context, TrackedGang, ObservedGang, float], Verdict | None]
+
+
+def hold_until_devices_are_distinct(
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
+) -> Verdict | None:
+    """Hold a gang while another driver publishes too few distinct devices for it."""
+    why = foreign_devices.awaited(ctx.known, workload.gang) if workload.gang else ""
+    return holds.wait(workload, why, release=True) if why else None
+
+
+def _before_start(hold: Hold) -> Hold:
+    """Return a hold that only applies to a complete gang without a plan, of which no pod has a node."""
+
+    def guarded(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
+        if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
+            return None
+        return hold(ctx, gang, workload, now)
+
+    return guarded
+
+
+def _of_operator(hold: holds.Hold) -> Hold:
+    return _before_start(lambda ctx, _, workload, now: hold(ctx, workload, now))
+
+
+HOLDS: tuple[Hold, ...] = (
+    lambda ctx, gang, workload, now: Verdict(spark_executors.together(cast(Any, ctx), gang, workload, now)),
+    lambda ctx, gang, workload, now: Verdict(spark_drivers.awaited(cast(Any, ctx), gang, workload, now)),
+    lambda ctx, gang, workload, now: Verdict(closed_queues.awaited(cast(Any, ctx), gang, workload)),
+    self_affinity.confine_to_peer_volumes,
+    _before_start(hold_until_devices_are_distinct),
+    _before_start(unplaced_members.hold_for_late_pod),
+    _before_start(unplaced_members.hold_while_member_would_preempt),
+    _before_start(unplaced_members.hold_until_members_fit),
+    group_minimum.hold_until_group_minimum,
+    stale_gangs.hold_in_place_for_grace_period,
+    stale_gangs.hold_in_place_if_restart_is_futile,
+)
+
+
+def apply(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Step[ObservedGang]:
+    """Return a gang as it is to be planned."""
+    for hold in HOLDS:
+        if verdict := hold(ctx, gang, workload, now):
+            workload = verdict.workload
+            yield WakeAt(gang, verdict.recheck_at)
+    return workload

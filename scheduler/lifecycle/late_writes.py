@@ -1,0 +1,37 @@
+"""Places gangs anew whose devices other pods still have, where others are free."""
+
+from dataclasses import dataclass, field
+
+from scheduler.lifecycle import transitions
+from scheduler.lifecycle.actions import Step, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.views import occupied_devices, other_devices
+
+
+@dataclass(slots=True, eq=False)
+class LateWrites:
+    """Remembers for which gangs other devices were searched, and whether those had to be as near together as planned."""
+
+    _searched: dict[str, bool] = field(default_factory=dict)
+
+    def step(self, ctx: Context, now: float) -> Step[None]:
+        """Search for each gang when it is late, when it would take a wider place, and whenever capacity is freed."""
+        late, unbegun, gangs = ctx.writes.late, ctx.writes.unbegun, ctx.registry.gangs
+        before, self._searched = self._searched, {}
+        for key in sorted(late & gangs.keys()):
+            if key not in late:
+                continue  # it yielded to another one
+            gang = gangs[key]
+            near_until = ctx.writes.late_since.setdefault(key, now) + other_devices.NEAR_S
+            gang.stays_near = self._searched[key] = now < near_until
+            if gang.stays_near:
+                yield WakeAt(gang, near_until)
+            if before.get(key) == gang.stays_near and not ctx.room_appeared:
+                continue
+            occupied = {holder.node for holder in occupied_devices.holders(ctx.known, gang.plan)} if gang.plan else ()
+            if not occupied:
+                continue  # its devices have just become free, and its plan is about to be written
+            yielding = other_devices.find(ctx.machine, gang, unbegun.get(gang.task), occupied, gangs.values(), unbegun)
+            if yielding is not None:
+                yield from transitions.place_again(ctx, gang, now, yielding)
+                del self._searched[key]

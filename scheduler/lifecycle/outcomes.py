@@ -1,0 +1,219 @@
+"""Applies to gangs what the machine has decided, and what has become of writes."""
+
+from collections.abc import Sequence
+
+from scheduler.cluster import shared_claims
+from scheduler.gang import effects, events, preemptible_gangs
+from scheduler.lifecycle import transitions
+from scheduler.lifecycle.actions import Decide, EvictGang, EvictPods, IndexPlan, Requeue, Step, UnindexPlan
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import node_demand, plan_members, recreated_gangs, refused_nodes
+from scheduler.model import names, reasons
+from scheduler.workloads import plans
+
+
+def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
+    """Apply the machine's answer to one event, in its order."""
+    for turn, effect in enumerate(decided):
+        gang = ctx.registry.gangs.get(effect.gang.name)
+        if gang is None:
+            continue
+        preempted = isinstance(effect, effects.Evict) and not effect.requested
+        if preempted or isinstance(effect, effects.Start | effects.Refill):
+            yield from transitions.cancel_unbegun_write(ctx, gang)
+        if preempted and gang.plan is not None:
+            _note_preemptor(ctx, gang, decided[turn:])
+        yield from _apply(ctx, gang, effect, now)
+
+
+def write_succeeded(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """All pods of a plan were ungated."""
+    gang.released(now)
+    ctx.refused.released(gang)
+    yield Report(gang, Topic.UNGATED)
+    yield Requeue(gang)
+
+
+def write_failed(
+    ctx: Context, gang: TrackedGang, problem: str, stands: plans.Plan | None, still_gated: bool, now: float
+) -> Step[None]:
+    """Its plan could not be written, and `stands` is in force; `still_gated` if the gates can't be removed."""
+    written = gang.plan
+    assert written is not None
+    gang.write_failed(stands, now, begun=stands is written)
+    yield UnindexPlan(written)
+    if stands is not None:
+        yield IndexPlan(gang.key, stands)
+    yield from transitions.after_failed_write(ctx, gang, problem, now)
+    if still_gated or gang.failures >= refused_nodes.FAILURES:
+        ctx.refused.hold_back(gang, now)
+    yield Requeue(gang)
+
+
+def may_stay(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether nobody waits for the nodes of a preempted gang any more, and its quota allows it."""
+    machine, asked = ctx.machine, gang.workload.gang
+    nodes = frozenset(pod.node for pod in plan_members.evicted_with(ctx.known, gang.workload))
+    if asked is None or not nodes.isdisjoint(machine.foreign.short):
+        return False
+    keys = {*machine.queue.waiting, *ctx.registry.short} - {gang.key}
+    lacking = (each.workload.gang for key, each in ctx.registry.gangs.items() if key in keys)
+    rivals = (other for other in lacking if other and other.priority >= asked.as_victim)
+    rivals = (other for other in rivals if preemptible_gangs.selects_any(machine, other, nodes))
+    if any(other.name in machine.held or preemptible_gangs.gains(machine, other, asked) for other in rivals):
+        return False
+    return gang.key in machine.held or machine.ledger.allows(asked)
+
+
+def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) -> Step[None]:
+    match effect:
+        case effects.Refill(keeps=(_, *_)):
+            yield from _run_on(ctx, gang, effect)
+        case effects.Start(_, placement, decision, because) | effects.Refill(_, placement, _, decision, because):
+            since = gang.lacks_nodes_since
+            gang.placed(placement, decision, because)
+            if since is not None and len(placement.grants) < _count_asking(ctx, gang):
+                gang.refused(True, since)  # its other pods go on asking for nodes
+            yield from _start(ctx, gang, now)
+            yield from _evict_nodeless_pods(ctx, gang)
+        case effects.Wait(_, rejection):
+            gang.refused(node_demand.would_end(rejection, ctx.compiled.topology.tree), now)
+            if gang.key not in ctx.machine.held:  # else it keeps what it has, and waits for more
+                gang.waits()
+            yield Report(gang, Topic.WAITING, rejection=rejection)
+        case effects.Reject(_, rejection):
+            yield from _reject(ctx, gang, rejection, now)
+        case effects.Evict():
+            yield from _evict(ctx, gang, effect, now)
+        case effects.EvictPods():
+            by_uid = {pod.uid: pod for pod in (*ctx.members(gang.key), *gang.pods)}
+            some = [by_uid[uid] for uid in effect.pods]
+            if effect.reason is effects.Eviction.STALE_SUBGROUP:
+                ctx.note_evicted(some)  # only these have run, and count for disruption budgets
+            yield EvictPods(gang, some, effect.reason, effect.detail)
+        case effects.Expire():
+            gang.waits()
+            yield Report(gang, Topic.RESERVATION_EXPIRED)
+        case effects.Conflict(_, detail):
+            yield from transitions.drop_plan(ctx, gang)
+            yield Report(gang, Topic.DEVICE_CONFLICT, detail=detail)
+
+
+def _start(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Write the plan if the pods exist; else the devices stay reserved for them."""
+    assert gang.placement is not None
+    same = gang.workload.gang == gang.placement.gang
+    if deferred := gang.plan is None and _is_start_deferred(ctx, gang):
+        yield Requeue(gang)
+    if same and gang.workload.complete and not deferred and ctx.view.writable(gang, ctx.compiled):
+        if ctx.view.outdated(gang, ctx.compiled):
+            gang.waits()
+            yield Decide(events.BindFailed(gang.key, "a pod was planned on which its places depend"))
+            yield Requeue(gang)
+        else:
+            yield from transitions.write(ctx, gang, now)
+    elif same and gang.plan is not None and gang.uids and set(gang.uids) < gang.planned:
+        yield from transitions.narrow_plan(gang, gang.plan, gang.uids)  # terminating pods take no write, and need none
+    elif gang.reserver:
+        yield Report(gang, Topic.RESERVED_FOR_KUEUE)
+        yield Decide(events.Bound(gang.key))  # reserved until pods come or Kueue takes it back, not for a time
+
+
+def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether a gang has to be reconciled before its first plan is written."""
+    if any(names.GATE in pod.gates for pod in ctx.view.companions(gang.workload)):
+        return True  # pods without devices go first: kube-scheduler may have no capacity for them
+    if gang.workload.share is not None:
+        return True  # it starts only with other gangs of its group
+    # The capacity may come from a member of its own that has just gone, and the gang was not read since.
+    return not gang.reserver and gang.key in ctx.known.gangs.dirty
+
+
+def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[None]:
+    """Follow what is left of a gang; its other pods are asked for again."""
+    before = gang.plan
+    left = tuple(gang.ranked[rank] for rank in effect.keeps) if before is not None else ()
+    if before is None or gang.planned.isdisjoint(left):
+        # The devices were reserved for pods that have none yet, which need all of them.
+        yield from transitions.drop_plan(ctx, gang)
+        gang.waits()
+        yield Decide(events.Reconsidered(gang.key))
+    else:
+        unwritten = gang.unwritten
+        gang.placed(effect.placement, effect.decision, effect.because)
+        yield from _evict_nodeless_pods(ctx, gang)
+        yield from transitions.narrow_plan(gang, before, left)
+        if effect.shrunk is not None:
+            space, others = before.identity.namespace, (pod for pod in before.pods if pod.uid not in left)
+            spare = [pod for pod in plan_members.pods_of(ctx.known, space, others) if not pod.finished]
+            gang.shrinks(frozenset(pod.uid for pod in spare), unwritten)
+            if spare:
+                ctx.note_evicted(spare)
+                yield EvictPods(gang, spare, effect.shrunk, surplus=True)
+    yield Requeue(gang)
+
+
+def _reject(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, now: float) -> Step[None]:
+    if gang.plan is None and not gang.reserver and ctx.view.awaits_devices(gang.workload.identity, ctx.compiled):
+        gang.waits()  # the last node with such devices has left
+        yield Requeue(gang)
+        return
+    gang.refused(node_demand.would_end(rejection, ctx.compiled.topology.tree), now)
+    gang.rejected()
+    ctx.places.leave(gang.key)
+    yield Report(gang, Topic.REJECTED, rejection=rejection)
+
+
+def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -> Step[None]:
+    """Take the devices from a gang, and delete its pods unless that would free nothing."""
+    if effect.requested:
+        ctx.note_evicted(pod for pod in gang.pods if not pod.gone)
+        yield from _mark_evicted(ctx, gang, now)
+        yield EvictGang(gang, effect)
+        return
+    # The capacity of a member without devices may have been given away with that of its gang.
+    displaced = any(ctx.machine.foreign.is_overfull(pod.node) for pod in ctx.view.companions(gang.workload))
+    if gang.plan is None and not displaced:
+        gang.waits()  # its pods have nothing yet, and go on waiting
+        yield Requeue(gang)
+        return
+    only_replacements = bool(gang.pods) and not any(pod.place or pod.uid in gang.ranked for pod in gang.pods)
+    ends_anyway = recreated_gangs.successors_of_ending(ctx.view, gang.workload) is recreated_gangs.Successors.UNKNOWN
+    yield from _mark_evicted(ctx, gang, now)
+    if ends_anyway or (only_replacements and not displaced):
+        yield Requeue(gang)
+    else:
+        ctx.note_evicted(plan_members.evicted_with(ctx.known, gang.workload))
+        yield EvictGang(gang, effect)
+    yield Report(gang, Topic.EVICTED)
+
+
+def _mark_evicted(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    yield from transitions.drop_plan(ctx, gang)
+    gang.evicted(now)
+
+
+def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """Delete the pods whose nodes are gone, so that their owner recreates them for the devices reserved for them."""
+    if gang.has_old_pods:
+        return  # they are evicted with their whole gang
+    lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
+    alive = (pod for pod in gang.pods if not (pod.gone or pod.deleting))
+    if gone := [pod for pod in alive if pod.uid in lost or ctx.view.unplugged(pod, ctx.compiled)]:
+        yield EvictPods(gang, gone, effects.Eviction.NODE_REMOVED)
+
+
+def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Effect]) -> None:
+    """Note for whom the pods of a gang are preempted: for the gang that starts next."""
+    starts = (ctx.registry.gangs.get(each.gang.name) for each in later if isinstance(each, effects.Start))
+    preemptor = next(starts, None)
+    if preemptor is not None and preemptor.pods and (identity := ctx.gang_of(preemptor.pods[0])) is not None:
+        victims = *gang.pods, *shared_claims.guests(gang.workload, ctx.known)
+        ctx.known.leaving |= {pod.uid: identity for pod in victims}
+
+
+def _count_asking(ctx: Context, gang: TrackedGang) -> int:
+    """Return how many pods of a gang have or want devices; one that grows in part is read without the rest."""
+    return sum(bool(pod.claims) and not (pod.gone or pod.deleting) for pod in ctx.members(gang.key))

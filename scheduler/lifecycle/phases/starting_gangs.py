@@ -1,0 +1,58 @@
+"""The steps of a complete gang before it has a plan: New, Queued and Reserved."""
+
+from scheduler.gang import events
+from scheduler.lifecycle import adoptions, tracked_gangs, transitions
+from scheduler.lifecycle.actions import Decide, Step
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import gang_ends, running_gangs, unplaced_members
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+
+
+def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Submit a gang, unless it has its devices or gets them from kube-scheduler."""
+    workload = gang.workload
+    if workload.evicted or (yield from adoptions.adopt(ctx, gang, now)) or ctx.view.left_alone(workload):
+        return
+    if gang.state is not tracked_gangs.State.REJECTED:
+        if gang.complete_at is None:
+            gang.complete_at = ctx.wall_clock()
+            yield Report(gang, Topic.UNREAD_ANNOTATIONS)
+        yield from transitions.submit(ctx, workload, now)
+
+
+def step_queued(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Keep the machine's copy of a gang up to date, and report why it waits if it has lacked pods until now."""
+    assert gang.workload.gang is not None
+    if not gang.has_old_pods:  # nobody is preempted for pods that are about to go
+        yield Decide(events.GangChanged(gang.workload.gang))
+    if gang.regained():
+        yield Report(gang, Topic.STILL_WAITING)
+
+
+def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Write the plan of a gang whose devices were reserved before it could start."""
+    ctx.registry.short.discard(gang.key)
+    if ctx.machine.held[gang.key].gang != gang.workload.gang:
+        yield from _exchange_reservation(ctx, gang, now)
+    elif obstacle := ctx.view.obstacle(gang, ctx.compiled):
+        yield from gang_ends.report_reserved(ctx, gang, obstacle, now)
+    elif unplaced_members.is_in_the_way(ctx, gang):
+        yield from transitions.place_again(ctx, gang, now)
+    elif gang.placement is not None:
+        yield from transitions.write(ctx, gang, now)
+    yield from running_gangs.monitor(ctx, gang, now)
+
+
+def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Find other devices for pods that differ from those for which some were reserved; without capacity it holds none.
+
+    The machine takes a reservation for Kueue as the place of a gang that runs, and would leave it to the gang for good.
+    """
+    asked = gang.workload.gang
+    assert asked is not None
+    yield Decide(events.GangChanged(asked))
+    holding = ctx.holding(gang)
+    if gang.plan is None and holding is not None and holding.gang != asked:
+        yield from transitions.withdraw(ctx, gang, now)
+        yield from step_new(ctx, gang, now)

@@ -1,0 +1,212 @@
+"""Reconciles one gang: observes it, applies the holds, chooses its phase, and runs the step of that phase."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from scheduler.lifecycle import adoptions, gang_phases, holds, node_shortages, patience, transitions
+from scheduler.lifecycle.actions import AnnotateTerms, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import (
+    driverless_pods,
+    gang_ends,
+    incomplete_gangs,
+    running_gangs,
+    self_affinity,
+    starting_gangs,
+)
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import pins, plan_members, recreated_gangs, used_quotas
+from scheduler.workloads import identities
+from scheduler.workloads.observed_gangs import Identity, ObservedGang
+from scheduler.workloads.operators import batch_pod_groups
+
+STEPS: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Step[None]]] = {
+    gang_phases.Incomplete: incomplete_gangs.step_incomplete,
+    gang_phases.Invalid: incomplete_gangs.step_invalid,
+    gang_phases.New: starting_gangs.step_new,
+    gang_phases.Queued: starting_gangs.step_queued,
+    gang_phases.Reserved: starting_gangs.step_reserved,
+    gang_phases.Writing: running_gangs.step_writing,
+    gang_phases.Running: running_gangs.step_running,
+    gang_phases.Terminating: gang_ends.step_terminating,
+    gang_phases.Vanished: gang_ends.step_vanished,
+}
+
+
+def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_phases.Phase]:
+    """Return the phase that a gang is in."""
+    if not _is_alive(gang.workload):
+        return gang_phases.Vanished
+    if terminating and gang.plan is None:
+        return gang_phases.Terminating
+    if gang.workload.problem:
+        return gang_phases.Invalid
+    if not gang.workload.complete:
+        return gang_phases.Incomplete
+    if gang.key not in ctx.machine.held:
+        return gang_phases.Queued if ctx.machine.knows(gang.key) else gang_phases.New
+    if not gang.settled:
+        return gang_phases.Writing
+    return gang_phases.Reserved if gang.plan is None else gang_phases.Running
+
+
+def release_strays(ctx: Context, identity: Identity) -> Step[None]:
+    """Ungate the pods that need no plan, and clear the placement of those that have lost theirs."""
+    yield from map(Ungate, ctx.view.strays(identity))
+    for pod in ctx.members(identity.key) if identity.kind == "Pod" else ():
+        if pod.released and pod.uid not in ctx.known.planned and pins.is_displaced(pod, ctx.known):
+            yield Unplan(pod)
+
+
+def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: float) -> Step[None]:
+    """Reconcile the stages of a gang; one that is not seen any more has ended, unless a stage can't be read now."""
+    if len(seen) == 1 and seen[0].gang is None and seen[0].members:
+        seen = _split_by_stage(ctx, seen[0])
+    tracked = ctx.registry.gangs
+    for workload in seen:
+        yield from stage(ctx, workload, now)
+        if (gang := tracked.get(workload.identity.key)) is not None and not workload.evicted:
+            yield from node_shortages.update_conditions(ctx, gang, now)
+            yield from driverless_pods.evict_after_timeout(ctx, gang, ctx.patience.bind_s, now)
+    for workload in seen:  # once all stages are up to date
+        if (gang := tracked.get(workload.identity.key)) is not None and workload.complete and not workload.evicted:
+            yield from self_affinity.restart_if_tied(ctx, gang, now)
+    if any(workload.gang is None and workload.members for workload in seen):
+        return
+    for gang in ctx.registry.ended_stages(identity, (workload.identity.key for workload in seen)):
+        ctx.refused.learn_rejected(gang, now)
+        yield from gang_ends.step_vanished(ctx, gang, now)
+
+
+def update_terms(ctx: Context, seen: list[ObservedGang]) -> Step[None]:
+    """Keep the copy of its PodGroup's terms up to date on each ungated pod."""
+    members = (member.pod for stage in seen for member in stage.members)
+    for pod, terms in batch_pod_groups.outdated(members, ctx.objects):
+        yield AnnotateTerms(pod, terms)
+
+
+def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
+    """Reconcile one stage."""
+    new_owner = yield from _end_if_superseded(ctx, workload, now)
+    before = ctx.registry.gangs.get(workload.identity.key)
+    terminating = gang_ends.is_terminating(ctx, workload, displaced=before is None or before.plan is None)
+    since = before.phase.incomplete_since if before and isinstance(before.phase, gang_phases.Degraded) else None
+    if terminating and before is not None and _has_run(before):
+        yield from gang_ends.end(ctx, before, now, keep_record=True)
+        before, new_owner = None, False
+    if before is None and not _is_alive(workload):
+        return
+    if before is not None and before.sheds(workload):
+        return  # it would ask for other devices for the pods that it gave up; their deletion wakes it
+    workload = _adjusted(ctx, before, workload, now)
+    yield from _take_over_pods(ctx, workload, now)
+    if not ctx.writes.abandoned.isdisjoint(member.pod.uid for member in workload.members):
+        return  # it is woken when these pods have given their devices back
+    gang = yield from transitions.track(ctx, workload)
+    yield from _observe(ctx, gang, workload, new_owner, now)
+    phase = gang.enter(phase_of(ctx, gang, terminating))
+    if isinstance(phase, gang_phases.Terminating):
+        phase.start_incomplete(since or now)  # a second wait would leave an outdated message in its status
+    yield from STEPS[type(phase)](ctx, gang, now)
+    if not isinstance(phase, gang_phases.Vanished) and _is_queued_in_vain(ctx, gang):
+        ctx.places.keep(gang.key, now, now + ctx.patience.respawn_s)  # people may recreate its pods
+        yield from transitions.withdraw(ctx, gang, now)
+
+
+def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:
+    """End the tracked gang of this name if it is other work, or is to be adopted anew.
+
+    Return whether its pods run on under an owner that was recreated.
+    """
+    before = ctx.registry.gangs.get(workload.identity.key)
+    if before is None:
+        return False
+    new_owner = before.has_namesake(workload)
+    if new_owner and not before.runs_in(workload):
+        yield from gang_ends.end(ctx, before, now)  # the new work has to wait for its turn
+        return False
+    if before.key in ctx.writes.staying and not workload.evicted:  # its eviction was revoked
+        ctx.writes.staying.discard(before.key)
+        for pod in plan_members.evicted_with(ctx.known, workload):
+            ctx.victims.discard(pod.uid)
+            ctx.known.leaving.pop(pod.uid, None)
+        yield from gang_ends.end(ctx, before, now, keep_record=True)
+    return new_owner
+
+
+def _adjusted(ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float) -> ObservedGang:
+    """Return a gang within its ResourceQuota, with its priority, and without the nodes that have refused it."""
+    if before is not None:
+        ctx.refused.learn_rejected(before, now)
+    if before is None or (before.plan is None and not before.reserver):
+        queued = before is not None and before.workload.is_part
+        workload = used_quotas.allowed_part(ctx.view, workload, ctx.compiled, queued) or workload
+    return self_affinity.prefer_capacity_for_peers(ctx, ctx.refused.apply(ctx.priorities.apply(workload), now))
+
+
+def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
+    """End the gangs that had pods of this one: a Job was deleted without its pods, or a label was changed.
+
+    What is left of such a gang is adopted anew.
+    """
+    first = identities.base(workload.identity)
+    for key in {ctx.known.holders.get(member.pod.uid, "") for member in workload.members}:
+        other = ctx.registry.gangs.get(key)
+        if other is not None and identities.base(other.workload.identity) != first:
+            yield from gang_ends.end(ctx, other, now)
+            yield Requeue(other)
+
+
+def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float) -> Step[None]:
+    """Apply the holds, and bring the gang and the machine up to date with what is true in any phase."""
+    ctx.places.meet(workload, now)
+    if workload.gang is not None:
+        if not workload.gang.preempts and (delay_s := ctx.refused.delay_s(workload)):
+            yield WakeAt(gang, now + delay_s + patience.BEHIND_S)
+        yield WakeAt(gang, min(ctx.refused.opens_at(workload), ctx.refused.evicts_at(workload, now)))
+    workload = yield from holds.apply(ctx, gang, workload, now)
+    new_owner = new_owner or _outlives_owner(gang, workload)
+    gang.see(workload)
+    yield from adoptions.adopt_returned(ctx, gang, now)
+    yield from adoptions.withdraw_if_bound(ctx, gang, now)
+    gang.avoided, gang.tried_at = ctx.refused.avoided(workload, now)
+    if new_owner:
+        yield Do(Task.RESTORE_RECORD, gang)
+    if workload.complete and _is_alive(workload):
+        yield Do(Task.MARK_COMPLETE, gang)
+    if workload.evicted:
+        yield Do(Task.RESUME_EVICTION, gang)  # ours, or begun by an earlier leader
+    yield from running_gangs.sync_terminating(ctx, gang, now)
+
+
+def _split_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedGang]:
+    """Return the pods of all stages by stage, as far as it is known of which they were.
+
+    Their owner can't say so any more when it is suspended, has ended or is gone, and no stage keeps devices for the others.
+    """
+    parts, left = [], workload.members
+    for gang in ctx.registry.ended_stages(workload.identity, (workload.identity.key,)):
+        known = {*gang.ranked, *gang.uids}
+        own = tuple(member for member in left if member.pod.uid in known)
+        left = tuple(member for member in left if member.pod.uid not in known)
+        parts.append(replace(workload, identity=gang.workload.identity, members=own))
+    return [replace(workload, members=left), *parts] if parts else [workload]
+
+
+def _is_alive(workload: ObservedGang) -> bool:
+    return any(not member.pod.gone for member in workload.members)
+
+
+def _has_run(gang: TrackedGang) -> bool:
+    """Return whether a gang has or had a plan, and neither a write nor Kueue still needs it."""
+    return (gang.plan is not None or gang.has_old_pods) and gang.settled and not gang.reserver
+
+
+def _is_queued_in_vain(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether an evicted gang waits for devices although it will get no pods: it would keep these from others."""
+    return transitions.is_withdrawable(ctx, gang) and recreated_gangs.is_evicted_for_good(ctx.view, gang.workload)
+
+
+def _outlives_owner(gang: TrackedGang, workload: ObservedGang) -> bool:
+    """Return whether pods run on without the object that has described their gang, and has owned its record."""
+    return gang.workload.owner.kind not in ("", "Pod") and workload.owner.kind == "Pod" and gang.runs_in(workload)

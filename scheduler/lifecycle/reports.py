@@ -1,0 +1,98 @@
+"""What a step has to report about a gang, as values. `scheduler.messages` words them when the report is made."""
+
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.model import reasons
+from scheduler.objects.pods import Pod
+
+
+class Topic(Enum):
+    """What a report is about."""
+
+    # Before it has a plan.
+    UNREAD_ANNOTATIONS = auto()
+    INVALID = auto()
+    CLASS_UNPUBLISHED = auto()
+    FORMING = auto()
+    INCOMPLETE = auto()
+    PLAN_DROPPED = auto()
+    HELD_BY_KUEUE = auto()
+    WAITING = auto()
+    STILL_WAITING = auto()
+    REJECTED = auto()
+    RESERVED = auto()
+    RESERVED_FOR_KUEUE = auto()
+    RESERVATION_EXPIRED = auto()
+    EVICTED = auto()
+
+    # Its plan.
+    WRITE_FAILED = auto()
+    UNGATED = auto()
+    ADOPTED = auto()
+    DEVICES_UNPUBLISHED = auto()
+    DEVICE_CONFLICT = auto()
+
+    # Ungated pods that are not bound yet.
+    NO_VERDICT = auto()
+    REFUSED = auto()
+    BELOW_QUORUM = auto()
+    GROUP_MEMBER_GATED = auto()
+    DEVICES_UNATTACHED = auto()
+    VOLUMES_UNPROVISIONED = auto()
+    SCHEDULER_SILENT = auto()
+
+    # Ungated pods that have not been bound in time.
+    BIND_TIMEOUT = auto()
+    QUORUM_TIMEOUT = auto()
+    STRANDED = auto()
+    IMMOVABLE = auto()
+    IMMOVABLE_ON_LOST_NODE = auto()
+    DISPLACED = auto()
+
+    # Bound pods.
+    BOUND = auto()
+    NODES_DELETED = auto()
+    NODES_GONE = auto()
+    DRIVER_GONE = auto()
+    CLAIM_REPLACED = auto()
+    SOME_STALLED = auto()
+    ALL_STALLED = auto()
+    NO_SANDBOX = auto()
+    COMPANIONS_REFUSED = auto()
+    FOLLOWERS_RESERVED = auto()
+    FOLLOWERS_MISSING = auto()
+    INVALID_CHECKPOINT = auto()
+
+    # Missing pods, and the end.
+    PODS_MISSING = auto()
+    GROUP_PODS_LOST = auto()
+    BELOW_MINIMUM = auto()
+    JOB_ENDED = auto()
+    VANISHED = auto()
+    TERMINATING = auto()
+    LINGERING = auto()
+
+
+@dataclass(slots=True)
+class Report:
+    """Something for the status and the Events of a gang, with the facts that the gang and the cluster do not show.
+
+    Attributes
+    ----------
+    names : list of str
+        Nodes, or pods that no longer exist.
+    seconds : float
+        How long the state has lasted, or may last.
+    detail : str
+        Text from another source, such as an error of the API server.
+    """
+
+    gang: TrackedGang
+    topic: Topic
+    pods: list[Pod] = field(default_factory=list)
+    names: list[str] = field(default_factory=list)
+    seconds: float = 0.0
+    detail: str = ""
+    rejection: reasons.Rejection | None = None

@@ -1,0 +1,170 @@
+"""Steps that several phases share: into and out of the queue, and to and from a plan."""
+
+import math
+from dataclasses import replace
+
+from scheduler.common.apiserver import backoffs
+from scheduler.gang import events
+from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue, Step, Task, UnindexPlan, Write
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import plan_builder
+from scheduler.objects import pods
+from scheduler.workloads import plans
+from scheduler.workloads.observed_gangs import ObservedGang
+
+RETRY_S = 2.0
+"""Gangs that could not grow or be written ask again after this, doubled with each failure up to `RETRY_MAX_S`."""
+
+RETRY_MAX_S = 64.0
+RETRY = backoffs.Backoff(RETRY_S, RETRY_MAX_S)
+
+
+def track(ctx: Context, workload: ObservedGang) -> Step[TrackedGang]:
+    """Return a gang as it is tracked, from now on if it was not."""
+    gang, new = ctx.registry.track(workload)
+    if new:
+        yield Do(Task.START_TRACKING, gang)
+    return gang
+
+
+def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "") -> Step[None]:
+    """Queue a gang in its place. Its deadline counts from when it got that, and it has waited since its pods exist."""
+    assert workload.gang is not None
+    key = workload.identity.key
+    resumes = ctx.machine.config.mode == "quick" and ctx.places.since_s(key) < math.inf
+    lasts_s = expected_s(ctx, workload, now)
+    queued_us = ctx.places.take(workload, now)
+    created = pods.newest_created(member.pod for member in workload.members)
+    earlier_s = -ctx.seconds_until(created) if created and created < ctx.places.began else 0.0
+    waited_s = ctx.places.waited_s(key) if resumes else max(0.0, earlier_s)
+    yield Decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of))
+    if waited_s and _lacks_its_nodes(ctx, key):
+        yield Decide(events.QueueAged())
+
+
+def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None:
+    """Return the run time that sets the deadline of a gang which takes its place; None where the queue does not ask."""
+    if ctx.machine.config.mode != "quick" or workload.gang is None:
+        return None
+    ctx.places.meet(workload, now)
+    recorded_s = ctx.places.lasts_s(workload.identity.key)
+    return ctx.machine.expected_s(workload.gang) if recorded_s is None else recorded_s
+
+
+def _lacks_its_nodes(ctx: Context, key: str) -> bool:
+    """Return whether a gang came past its deadline: nodes are reserved only in the pass after its refusal."""
+    machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
+    if entry is None or machine.config.mode == "fifo" or not reserved_quotas.is_past_deadline(machine, entry):
+        return False
+    return machine.reservations.starving is None and reserved_nodes.lacks_capacity(machine, entry)
+
+
+def is_withdrawable(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the machine knows a gang that has no plan, and that Kueue has not asked for."""
+    return gang.plan is None and not gang.reserver and ctx.machine.knows(gang.key)
+
+
+def withdraw(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Have the machine forget a gang without a plan, which may then be submitted or adopted anew."""
+    gang.reopen()
+    yield from cancel(ctx, gang)
+
+
+def cancel(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """Have the machine forget a gang, and free its capacity."""
+    yield Decide(events.GangCancelled(gang.key))
+    ctx.room_appeared = True
+
+
+def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Turn the placement of a gang into a plan and have it written."""
+    assert gang.placement is not None
+    try:
+        plan = plan_builder.build(ctx.view, gang, gang.placement, ctx.compiled, ctx.registry.plans_but(gang))
+    except plan_builder.Unplannable as problem:
+        gang.write_failed(gang.plan, now)
+        yield from after_failed_write(ctx, gang, str(problem), now)
+        return
+    plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
+    before = gang.plan
+    if changed := ctx.view.unwritten(plan, before):
+        gang.writes(plan)
+    else:
+        gang.keeps(plan)
+    if before is not None:
+        yield UnindexPlan(before, frozenset(pod.uid for pod in plan.pods))
+    yield IndexPlan(gang.key, plan)
+    if changed:
+        yield Write(gang, plan, before)
+    yield Decide(events.Bound(gang.key))
+
+
+def after_failed_write(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[None]:
+    """Have a gang placed again, or retry later where some of its pods run: these keep their devices."""
+    if gang.plan is None:
+        yield Decide(events.BindFailed(gang.key, problem))
+    else:
+        yield retry_later(gang, now)
+    yield Report(gang, Topic.WRITE_FAILED, detail=problem)
+
+
+def retry_later(gang: TrackedGang, now: float) -> Postpone:
+    """Return a pause that doubles with each failure."""
+    return Postpone(gang, now + RETRY.pause_s(gang.failures + 1))
+
+
+def place_again(ctx: Context, gang: TrackedGang, now: float, yielding: tuple[str, ...] = ()) -> Step[None]:
+    """Have those pods placed anew whose devices are still waited for; `yielding` gangs without pods give up theirs."""
+    yield from cancel_unbegun_write(ctx, gang)
+    if gang.plan is None:
+        yield Decide(events.Reconsidered(gang.key, yielding))
+    yield Requeue(gang)
+
+
+def cancel_unbegun_write(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """Drop a plan of which nothing is written yet: its new pods are still gated, and go on waiting."""
+    if gang.task not in ctx.writes.unbegun:
+        return
+    stands, plan = ctx.writes.unbegun[gang.task], gang.plan
+    yield Do(Task.CANCEL_WRITE, gang)
+    if plan is not None:
+        gang.takes_back(stands)
+        yield UnindexPlan(plan)
+        if stands is not None:
+            yield IndexPlan(gang.key, stands)
+
+
+def drop_plan(ctx: Context, gang: TrackedGang) -> Step[None]:
+    """Have no plan of a gang in force: what its claims still hold is foreign from the next count on."""
+    if (plan := gang.drop_plan()) is not None:
+        yield UnindexPlan(plan)
+
+
+def narrow_plan(gang: TrackedGang, before: plans.Plan, left: tuple[str, ...]) -> Step[None]:
+    """Have a plan in force for some of its pods only, given by rank."""
+    plan = replace(before, pods=tuple(pod for pod in before.pods if pod.uid in left))
+    gang.keeps(plan)
+    gang.ranked = left
+    yield UnindexPlan(before, frozenset(left))
+    yield IndexPlan(gang.key, plan)
+
+
+def hold_only(
+    ctx: Context, gang: TrackedGang, part: ObservedGang | None, now: float, evicts: bool = False
+) -> Step[bool]:
+    """Let a gang hold devices for a part of its pods only; return whether it does. With `evicts` it may preempt for that."""
+    if part is None or part.gang is None:
+        return False
+    before = ctx.holding(gang)
+    with gang.seen_as(part):
+        yield Decide(events.GangChanged(part.gang, gang.stays(gang.uids), evicts=evicts))
+        holding = ctx.holding(gang)
+        if holding is None or holding.gang != part.gang:
+            return False
+        if before is not None and holding.decision != before.decision:
+            # Also where no plan can be written yet: else the same part is asked for without end.
+            gang.ranked = gang.uids
+    return True

@@ -1,0 +1,40 @@
+"""The pods and claims behind a plan, and the pods that go with a gang."""
+
+from collections.abc import Iterable, Iterator
+
+from scheduler.cluster import ownership, shared_claims, world
+from scheduler.objects import claims, pods
+from scheduler.workloads import observed_gangs, plans
+
+
+def pods_of(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[pods.Pod]:
+    """Yield those planned pods that have not been replaced, and the pods that share their claims."""
+    for entry in planned:
+        pod = known.pod((namespace, entry.name))
+        if pod is not None and pod.uid == entry.uid:
+            yield pod
+            yield from shared_claims.sharing(pod, known)
+
+
+def claims_of(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[claims.Claim]:
+    """Yield those claims of planned pods that have not been replaced."""
+    for own in (own for entry in planned for own in entry.claims):
+        claim = known.claim(namespace, own.name)
+        if claim is not None and claim.uid == own.uid:
+            yield claim
+
+
+def evicted_with(known: world.World, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
+    """Return all pods that the eviction of a gang takes."""
+    members = (member.pod for member in workload.members if not member.pod.gone)
+    return list({pod.uid: pod for pod in (*members, *unplanned(known, workload))}.values())
+
+
+def unplanned(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[pods.Pod]:
+    """Yield the running pods that go with a gang and are in no plan: they ask for no devices, or use another pod's."""
+    planned = {member.pod.uid for member in workload.members}
+    for pod in known.gangs.members(workload.identity.key):
+        runs = pod.node and not (pod.gone or pod.uid in planned)
+        if runs and (not pod.claims or ownership.foreign(pod, known) or shared_claims.holder(pod, known) is not None):
+            yield pod
+    yield from shared_claims.guests(workload, known)

@@ -1,0 +1,57 @@
+"""Ungated pods that kube-scheduler has not bound, and what they wait for."""
+
+from collections.abc import Sequence
+
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import unattached_devices
+from scheduler.model import node_admission
+from scheduler.objects import node_selection
+from scheduler.objects.pods import Pod
+from scheduler.workloads import plans, pod_quorums
+
+
+def ungated(gang: TrackedGang) -> list[Pod]:
+    """Return the pods of a gang that were ungated for a node, and wait for kube-scheduler."""
+    return [pod for pod in gang.pods if pod.place and not (pod.node or pod.gone or pod.deleting)]
+
+
+def planned(gang: TrackedGang, waiting: Sequence[Pod]) -> list[plans.PlannedPod]:
+    """Return what was planned for some pods."""
+    uids = {pod.uid for pod in waiting}
+    return [pod for pod in gang.planned_pods if pod.uid in uids]
+
+
+def missing_quorum(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> str:
+    """Return which PodGroup has too few living pods for kube-scheduler to bind some; it does not say that of a pod."""
+    return pod_quorums.lacking(waiting, ctx.all_stages(gang), ctx.objects)
+
+
+def unattached(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> tuple[list[str], list[str]]:
+    """Return the devices of some pods that their driver has still to attach, and the conditions that it has to set."""
+    return unattached_devices.pending(ctx.known, gang.workload.identity.namespace, planned(gang, waiting))
+
+
+def unprovisioned(ctx: Context, waiting: Sequence[Pod]) -> list[str]:
+    """Return the PersistentVolumeClaims whose volumes are being provisioned for the nodes of some pods."""
+    claims = ctx.stored("volumeclaims")
+    used = {(pod.namespace, volume.claim) for pod in waiting for volume in pod.volumes}
+    return sorted("/".join(key) for key in used if key in claims and claims[key].selected and not claims[key].volume)
+
+
+def first_exclusion(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> str:
+    """Return why one of some pods can't start on its planned node any more; "" where all can."""
+    nodes = {pod.uid: pod.node for pod in gang.planned_pods}
+    return next(filter(None, (exclusion(ctx, nodes.get(pod.uid, ""), pod.nodes) for pod in waiting)), "")
+
+
+def exclusion(ctx: Context, name: str, wanted: node_admission.Admission) -> str:
+    """Return that a node is unschedulable for a pod, or has lost a label that the pod selects; "" for neither."""
+    if ctx.compiled.closes(name, wanted):
+        return f"{name} {ctx.compiled.closed[name]}"
+    node = ctx.known.live.node(name)
+    labels = dict(node.labels if node else ())
+    if node is None or node_selection.selects(node_selection.asked_by(wanted), name, labels):
+        return ""
+    unmet = [str(each) for each in wanted.selector if not node_selection.selects(((each,),), name, labels)]
+    return f"{name} does not have {', '.join(unmet)} any more" if unmet else f"{name} has left the pod's node affinity"

@@ -1,0 +1,163 @@
+"""What users read about a gang that lacks pods, or is at its end."""
+
+from dataclasses import replace
+
+from scheduler.lifecycle import missing_pods
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import podless_groups
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import recreated_gangs, unbound_pods, used_quotas
+from scheduler.messages import gang_messages, group_minimums
+from scheduler.model import reasons
+from scheduler.model.levels import HOSTNAME
+from scheduler.workloads import identities, kueue_domains, well_known
+from scheduler.workloads.operators import jobsets, labelled_groups
+
+NAMED = 3
+"""Gangs that a sentence about a quota names."""
+
+
+def incomplete(ctx: Context, gang: TrackedGang) -> str:
+    """Say why a gang without a plan does not get what it waits for; "" for nothing known."""
+    why = _lacks_quota(ctx, gang) or ctx.overdue.text(gang.pods).removeprefix("; ")
+    if gang.workload.missing and not why:
+        why = (blocked_names(ctx, gang) or remedy(ctx, gang)).removeprefix("; ")
+        why = why or labelled_groups.disagreement(gang.workload, ctx.objects)
+        why = why or held_up(ctx, gang) or gang_messages.unmade(gang)
+    kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
+    return "; ".join(filter(None, (why or gang_messages.without_group(gang), kept)))
+
+
+def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:
+    """Say which pods a gang with a plan lacks, and why they do not come."""
+    hint = held_up(ctx, gang) or _vain_replacements(ctx, gang, lost)
+    text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang), hint)
+    full = used_quotas.Shortage() if gang.growth else used_quotas.shortage(ctx.view, gang.workload)
+    cause = full.text and f"; {used_quotas.advice(ctx.view, gang.workload, full)}"
+    cause += ctx.overdue.text(gang.pods) + blocked_names(ctx, gang)
+    waiting = unbound_pods.ungated(gang)
+    if lacks := unbound_pods.missing_quorum(ctx, gang, waiting):
+        cause += f"; {gang_messages.unbound_count(waiting)}: they wait for {lacks}"
+    if not cause and gang.workload.missing and missing_pods.count_new(gang):
+        cause = remedy(ctx, gang)
+    return text + cause
+
+
+def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:
+    """Say the same of a PodGroup, whose gang is complete with the pods that exist."""
+    lacking = reasons.counted(missing_pods.count_lacking(ctx, gang), "more pod")
+    with gang.seen_as(replace(gang.workload, waiting_for=lacking)):
+        text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang))
+    return text + group_minimums.new_pods(gang) + remedy(ctx, gang)
+
+
+def below_minimum(ctx: Context, gang: TrackedGang) -> str:
+    """Say that a PodGroup runs with fewer pods than it needs."""
+    everyone = ctx.members(gang.key)
+    lacking = labelled_groups.lacking(gang.workload.identity, everyone, ctx.objects)
+    if not lacking:
+        return group_minimums.failed_without_group(gang, everyone, ctx.objects)
+    living = sum(not pod.gone for pod in everyone)
+    text = f"the gang runs with {living} of {living + lacking} pods; more join it when they are made"
+    return text + podless_groups.advice(ctx.known, gang.workload)
+
+
+def ending(ctx: Context, gang: TrackedGang) -> str:
+    """Say what is left of a gang whose owner has ended, is suspended or is gone."""
+    identity = gang.workload.identity
+    left = [pod for pod in gang.pods if pod.node and not pod.gone]
+    stays = [pod for pod in left if not pod.deleting]
+    if stays and ctx.objects(identity.kind, identity.namespace, identity.owner) is None:
+        return f"the gang runs on without {identity.where}, which is gone"
+    if stays:
+        return (
+            f"{identity.where} has no use for the gang now, but has not deleted pod {stays[0].name}, "
+            "which keeps its devices until somebody does"
+        )
+    holders = reasons.counted(sum(bool(pod.claims) for pod in left), "pod still has its", "pods still have their")
+    why = recreated_gangs.stopped_by(ctx.view, identity)
+    why = why or ("it has lost its quota in Kueue" if missing_pods.has_lost_quota(ctx, gang.workload) else "")
+    return f"the gang ends: {holders} devices{why and f'; {why}'}"
+
+
+def kept_places(ctx: Context, gang: TrackedGang) -> str:
+    """Say for how long an invalid gang keeps the devices of pods that are gone; "" for none."""
+    nodeless = _nodeless(ctx, gang)
+    gone = [name for name in missing_pods.lost_pods(gang) if name not in nodeless]
+    return gang_messages.kept(gang, gone, missing_pods.unusable_s(ctx, gang))
+
+
+def remedy(ctx: Context, gang: TrackedGang) -> str:
+    """Say after a semicolon what helps a PodGroup that lacks pods; "" for gangs of other kinds."""
+    return podless_groups.advice(ctx.known, gang.workload) or group_minimums.remedy(gang)
+
+
+def held_up(ctx: Context, gang: TrackedGang) -> str:
+    """Say what keeps a JobSet or a LeaderWorkerSet from creating the pods that a gang lacks; "" for nothing known."""
+    identity = gang.workload.identity
+    text = recreated_gangs.suspended_job(ctx.view, identity) or recreated_gangs.scaled_workers(ctx.view, identity)
+    return text or former_pods(ctx, gang)
+
+
+def former_pods(ctx: Context, gang: TrackedGang) -> str:
+    """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""
+    identity = identities.base(gang.workload.identity)
+    if identity.kind != well_known.JOBSET or not gang.workload.missing:
+        return ""
+    item = ctx.objects(identity.kind, identity.namespace, identity.owner)
+    former = jobsets.former(ctx.all_stages(gang), item["metadata"].get("uid", "")) if item else []
+    return gang_messages.former_pods(former) + ctx.overdue.text(former)
+
+
+def blocked_names(ctx: Context, gang: TrackedGang) -> str:
+    """Say after a semicolon which ended pods keep the names that missing ones need; "" for none."""
+    if not gang.workload.missing:
+        return ""
+    return gang_messages.blocked_names(ctx.all_stages(gang)) + failed_leaders(ctx, gang)
+
+
+def failed_leaders(ctx: Context, gang: TrackedGang) -> str:
+    """Say after a semicolon which failed leader may keep a JobSet from creating followers; "" for none."""
+    first, follower = identities.base(gang.workload.identity), next(iter(gang.pods), gang.last_pod)
+    if first.kind != well_known.JOBSET or first.key == gang.key or follower is None:
+        return ""
+    item = ctx.objects(first.kind, first.namespace, first.owner)
+    failed = jobsets.failed_leaders(item, ctx.all_stages(gang), follower) if item else []
+    if not failed:
+        return ""
+    rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
+    return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}"
+
+
+def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:
+    """Say that the next pods can't have what is reserved for them, and which have failed while they waited; "" for neither."""
+    if gang.plan is None or gang.placement is None or gang.last_pod is None or not (lost and gang.workload.missing):
+        return ""
+    compiled, gone = ctx.compiled, set(lost) - _nodeless(ctx, gang)
+    asked = {role.name: role.request.nodes for role in gang.placement.gang.roles}
+    places = ((pod.node, asked[pod.role]) for pod in gang.plan.pods if pod.name in gone and pod.role in asked)
+    closed = {node: compiled.closed[node] for node, wanted in places if compiled.closes(node, wanted)}
+    everyone = ctx.all_stages(gang)
+    failed = [pod for pod in everyone if pod.phase == "Failed" and not (pod.node or pod.released or pod.deleting)]
+    assigned = kueue_domains.levels_of(gang.last_pod, ctx.objects)
+    return gang_messages.vain_successors(closed, failed, by_kueue=HOSTNAME in assigned)
+
+
+def _nodeless(ctx: Context, gang: TrackedGang) -> set[str]:
+    """Return the names of the planned pods whose nodes have left the cluster."""
+    return {pod.name for pod in gang.planned_pods if ctx.known.live.node(pod.node) is None}
+
+
+def _lacks_quota(ctx: Context, gang: TrackedGang) -> str:
+    """Say which quota keeps missing pods or claims from being created, and which other gangs wait with a part of it."""
+    space, shortage = gang.workload.identity.namespace, used_quotas.shortage(ctx.view, gang.workload)
+    if not shortage.text:
+        return ""
+    others = sorted(
+        key
+        for key, other in ctx.registry.gangs.items()
+        if other is not gang and other.workload.identity.namespace == space
+        if other.plan is None and not other.workload.complete
+        if used_quotas.counts_in(ctx.view, other.workload, shortage.resource)
+    )
+    return used_quotas.advice(ctx.view, gang.workload, shortage, ", ".join(others[:NAMED]))

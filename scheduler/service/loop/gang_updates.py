@@ -1,0 +1,208 @@
+"""Runs the life cycle for the gangs that have changed, in the order in which they may claim capacity."""
+
+import math
+from collections.abc import Container, Iterable
+from dataclasses import dataclass, field
+
+from scheduler.lifecycle import adoptions, late_writes, outcomes, patience, queue_places, reconcile, transitions
+from scheduler.lifecycle.phases import (
+    gang_ends,
+    gated_members,
+    incomplete_gangs,
+    inherited_claims,
+    running_gangs,
+    stale_gangs,
+)
+from scheduler.lifecycle.phases.operators import driver_gates
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import recreated_gangs
+from scheduler.messages import report_messages
+from scheduler.objects import pods
+from scheduler.service.loop import decisions, executors
+from scheduler.workloads import identities, observed_gangs, outlines
+from scheduler.workloads.operators import batch_pod_groups
+from scheduler.writer import kubernetes_events
+
+
+@dataclass(slots=True, eq=False)
+class GangSync:
+    """The part of a turn that concerns gangs.
+
+    Attributes
+    ----------
+    _unranked : dict of gang key to dict of UID to float
+        When to report that a pod has no rank; infinite once it is reported.
+    _without_level : set of gang key
+        Groups without devices for which it was reported that their level does not hold.
+    """
+
+    core: decisions.Decisions
+    _late: late_writes.LateWrites = field(default_factory=late_writes.LateWrites)
+    _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
+    _without_level: set[str] = field(default_factory=set)
+    _inherited: inherited_claims.ClaimInheritance = field(init=False)
+    _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
+    _drivers: driver_gates.DriverGates = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._inherited = inherited_claims.ClaimInheritance(self.core)
+        self._subgroups = stale_gangs.SubgroupEvictions(self.core)
+        self._drivers = driver_gates.DriverGates(self.core)
+
+    def adopt_running(self, now: float) -> None:
+        """Take over the gangs that have devices, before other gangs get any."""
+        core = self.core
+        for identity in list(core.known.gangs.dirty.values()):
+            for workload in map(core.priorities.apply, core.view.see(identity, core.compiled)):
+                if not workload.evicted and any(not member.pod.gone for member in workload.members):
+                    gang = self.track(workload)
+                    gang.see(workload)
+                    core.run(adoptions.adopt(core, gang, now), now)
+                    core.run(running_gangs.sync_unevictable(core, gang, now), now)
+
+    def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
+        """Take note of what became of writes."""
+        core = self.core
+        for result in results:
+            gang = core.registry.gangs.get(result.key)
+            if gang is None or gang.plan is not result.written:
+                continue
+            if result.problem:
+                core.run(
+                    outcomes.write_failed(core, gang, result.problem, result.stands, result.unreleasable, now), now
+                )
+            else:
+                core.run(outcomes.write_succeeded(core, gang, now), now)
+
+    def update_gangs(self, now: float) -> None:
+        """Reconcile the gangs to which something happened, or whose timers have run out."""
+        core = self.core
+        core.registry.wake(now)
+        incomplete_gangs.holders_of_volumes(core).forget(now)
+        core.run(self._inherited.count(), now)
+        changed, core.known.gangs.dirty = core.known.gangs.dirty, {}
+        self._follow_starts(changed, now)
+        held = core.machine.held
+        # Running gangs come first: what is free may be what one of them has lacked since before this leader. The others come
+        # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
+        turn = {
+            key: (key not in held, *_turn(core.members(key), core.turn_s(key, now), core.objects)) for key in changed
+        }
+        # One that only wants pods above its minimum stands before its equals: a higher-priority gang would preempt it for them.
+        for key in [key for key in changed if key in held and self._only_grows(key)]:
+            turn[key] = True, True, turn[key][2], 0.0
+            core.run(
+                running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now
+            )  # before its preemptors
+        for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
+            core.budgets.update(now)  # the gang before may have preempted others
+            self._reconcile(identity, now)
+        core.run(self._inherited.count(), now)
+        for name, gang in self._inherited.heirs():
+            core.run(self._inherited.pass_on(name, gang), now)
+            self._reconcile(identities.base(gang.workload.identity), now)
+            core.registry.look_again(gang)  # for what protects it, as after any adoption
+        report_excesses(core, self._inherited)
+
+    def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:
+        """Reconcile at once a gang that Kueue asks about, and those that run, if something happened to them.
+
+        Its old pods may be gone, and Kueue may have evicted others for it.
+        """
+        dirty, own = self.core.known.gangs.dirty, identities.base(workload.identity).key
+        self.core.run(self._inherited.count(), now)
+        for key in [key for key in dirty if key == own or key in self.core.machine.held]:
+            self._reconcile(dirty.pop(key), now)
+
+    def choose_again(self, now: float) -> None:
+        """Have gangs placed anew whose devices other pods still have."""
+        self.core.run(self._late.step(self.core, now), now)
+
+    def track(self, workload: observed_gangs.ObservedGang) -> TrackedGang:
+        """Return a gang as it is tracked, from now on if it was not."""
+        return self.core.run(transitions.track(self.core, workload), self.core.machine.now)
+
+    def end(self, gang: TrackedGang, now: float, keep_record: bool = False) -> None:
+        """Forget a gang, and its record unless that is to stay."""
+        self.core.run(gang_ends.end(self.core, gang, now, keep_record), now)
+
+    def _reconcile(self, identity: observed_gangs.Identity, now: float) -> None:
+        core = self.core
+        core.run(reconcile.release_strays(core, identity), now)
+        core.known.gangs.unsubscribe_started(identity.key)
+        seen = list(core.view.see(identity, core.compiled))
+        core.run(reconcile.stages(core, identity, seen, now), now)
+        core.run(self._subgroups.step(identity, now), now)
+        core.run(reconcile.update_terms(core, seen), now)
+        self._report_unranked(identity, seen, now)
+        core.executor.say_missing_volumes(identity.key)
+        if not seen and identity.kind != "Pod":
+            self._report_without_level(identity)
+        core.run(gated_members.ungate(core, identity, now, self._drivers), now)
+
+    def _only_grows(self, key: str) -> bool:
+        """Return whether a gang has its minimum, all of its planned pods run on, and further ones wait."""
+        gang = self.core.registry.gangs.get(key)
+        asked = gang.workload.gang if gang is not None else None
+        if gang is None or gang.plan is None or asked is None or not asked.minimum <= len(gang.plan.pods) < asked.size:
+            return False
+        return gang.planned <= {
+            pod.uid for pod in self.core.members(key) if pod.node and not (pod.gone or pod.deleting)
+        }
+
+    def _follow_starts(self, changed: Container[str], now: float) -> None:
+        """Take note of pods that have started or become ready. To read their gangs anew would be most of a turn's work."""
+        starting, self.core.known.gangs.starting = self.core.known.gangs.starting, {}
+        for key, started in starting.items():
+            for gang in self.core.registry.stages(key) if key not in changed else ():
+                gang.workload = gang.workload.with_progress(started)
+                # A pod whose devices were prepared starts without their driver. One that has lost its sandbox needs it again.
+                if gang.follows_bound or any(pod.unprepared and pod.phase != "Pending" for pod in started.values()):
+                    self.core.registry.look_again(gang)
+                self.core.budgets.update_gang(gang, now)
+
+    def _report_without_level(self, identity: observed_gangs.Identity) -> None:
+        """Report once that kube-scheduler places a group without regard to its level."""
+        affected = self.core.view.without_level(identity)
+        if affected is None:
+            self._without_level.discard(identity.key)
+        elif identity.key not in self._without_level:
+            self._without_level.add(identity.key)
+            self.core.executor.say_without_level(*affected)
+
+    def _report_unranked(
+        self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float
+    ) -> None:
+        """Report after a while which pods have no rank: an owner that scales deletes them, or gives them one, in moments."""
+        core, before = self.core, self._unranked.pop(identity.key, {})
+        for pod in core.view.unranked(identity, seen):
+            report_at = before.get(pod.uid, now + patience.SAY_S)
+            if now >= report_at:
+                problem = core.view.group_problem(pod, core.compiled)
+                core.executor.say_unranked(
+                    pod, identity, problem or recreated_gangs.scaled_workers(core.view, identity)
+                )
+                report_at = math.inf
+            self._unranked.setdefault(identity.key, {})[pod.uid] = report_at
+            for gang in filter(None, (core.registry.gangs.get(stage.identity.key) for stage in seen)):
+                core.registry.look_at(gang, report_at)
+
+
+def report_excesses(core: decisions.Decisions, inherited: inherited_claims.ClaimInheritance) -> None:
+    """Record an Event on each pod whose inherited claim keeps its tenant above the quota."""
+    for excess in inherited.new_excesses():
+        subject, text = kubernetes_events.Subject.pod(excess.pod), report_messages.quota_exceeded(excess)
+        core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)
+
+
+def _turn(members: list[pods.Pod], queued_s: float, objects: outlines.Objects) -> tuple[bool, int, float]:
+    """Return what orders gangs before they are read: those that run first, then by priority, then the older.
+
+    A gang that runs may be still to adopt, as when it inherits a shared claim.
+    """
+    runs = any(pod.node and pod.claims and not (pod.gone or pod.deleting) for pod in members)
+    if queued_s == math.inf and (created := pods.newest_created(members)):
+        queued_s = queue_places.by_age_s(created)
+    asking = [pod for pod in members if pod.claims]
+    given = batch_pod_groups.priority(asking, objects)
+    return not runs, -(min((pod.priority for pod in asking), default=0) if given is None else given), queued_s
