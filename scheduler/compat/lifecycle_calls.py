@@ -272,9 +272,8 @@ class GangUpdates(gang_updates.GangSync):
         vars(self.core).update(_collaborators(self))
 
 
-submit, withdraw, write, place_again = map(
-    _run, (transitions.submit, transitions.withdraw, transitions.write, transitions.place_again)
-)
+submit, withdraw = _run(transitions.submit), _run(transitions.withdraw)
+write, place_again = _run(transitions.write), _run(transitions.place_again)
 drop_plan, expected_s = _run(transitions.drop_plan), _run(transitions.expected_s)
 budgets_against_move = _run(stale_gangs.budgets_against_restart)
 untie, release = _run(self_affinity.restart_if_tied), _run(gated_members.ungate)

@@ -1,11 +1,10 @@
 """When a gang that waits is expected to start."""
 
-from scheduler.explain import answer_types
-from scheduler.service.loop import control_loop
+from scheduler.explain import answer_types, loop_views
 from scheduler.writer import gang_placement
 
 
-def of(key: str, loop: control_loop.ControlLoop, offset_s: float) -> answer_types.ExpectedStart | None:
+def of(key: str, loop: loop_views.LoopView, offset_s: float) -> answer_types.ExpectedStart | None:
     """Return what was last forecast of a gang, if it still waits.
 
     Parameters

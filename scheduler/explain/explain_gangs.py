@@ -14,15 +14,13 @@ from scheduler.claims import needs
 from scheduler.cluster import ownership, shared_claims, world
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.explain import answer_types, expected_starts, node_reservations
+from scheduler.explain import answer_types, expected_starts, history, loop_views, node_reservations
 from scheduler.gang import replacements
 from scheduler.lifecycle import tracked_gangs
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.objects import node_selection, nodes, pods
 from scheduler.placement import explanations, placements, scorings
-from scheduler.service import history
-from scheduler.service.loop import control_loop
 from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, outlines, plans
 from scheduler.writer import gang_statuses
@@ -73,7 +71,7 @@ class Explain:
         Whose gangs are listed and counted.
     """
 
-    loop: control_loop.ControlLoop
+    loop: loop_views.LoopView
     identity: str
     past: history.History
     verdict: Callable[[pods.Pod], NodeVerdicts]
@@ -247,7 +245,7 @@ class Explain:
         identity = self._known.gangs.gang_of((pod.namespace, pod.name))
         if identity is None:
             return None
-        planned = self.loop.executor.members.get(pod.uid, "")
+        planned = self.loop.known.holders.get(pod.uid, "")
         stages = self.loop.core.registry.ended_stages(identity, ())  # followers wait as a gang of their own
         key = planned or next((stage.key for stage in stages if _has(stage, pod)), identity.key)
         if key in self.loop.tracked:
@@ -374,7 +372,7 @@ def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
     return not (selected and pod.nodes.tolerates(nodes.barring(node)))
 
 
-def recognised(workload: observed_gangs.ObservedGang, loop: control_loop.ControlLoop) -> tracked_gangs.TrackedGang:
+def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView) -> tracked_gangs.TrackedGang:
     """Return a gang that this replica does not track, as its claims show it."""
     gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
     grants = loop.view.grants(workload, loop.compiled)

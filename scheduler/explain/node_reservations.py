@@ -1,12 +1,11 @@
 """Which nodes are kept for a waiting gang, until when, and who uses them meanwhile."""
 
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.explain import answer_types
+from scheduler.explain import answer_types, loop_views
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.service.loop import control_loop
 
 
-def of(key: str, loop: control_loop.ControlLoop, offset_s: float) -> list[answer_types.KeptNode]:
+def of(key: str, loop: loop_views.LoopView, offset_s: float) -> list[answer_types.KeptNode]:
     """Return the nodes that are kept for a gang, by name.
 
     Parameters

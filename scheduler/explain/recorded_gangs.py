@@ -5,11 +5,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.explain import answer_types, explain_gangs
+from scheduler.explain import answer_types, explain_gangs, history
 from scheduler.gang import events
 from scheduler.placement import placements
 from scheduler.record import gang_records
-from scheduler.service import history
 from scheduler.workloads import observed_gangs
 
 SEARCH_S = 10.0

@@ -2,16 +2,17 @@
 
 import asyncio
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from scheduler.claims import needs
-from scheduler.cluster import mirror, world
+from scheduler.cluster import fleet, mirror, world
 from scheduler.kueue import check_controller, workload_gang
-from scheduler.lifecycle import patience
+from scheduler.lifecycle import patience, tracked_gangs
+from scheduler.lifecycle.views import gang_views
 from scheduler.messages import reservation_answer
 from scheduler.model import gangs, node_admission
 from scheduler.objects import kueue
-from scheduler.service.loop import control_loop
-from scheduler.workloads import identities, outlines
+from scheduler.workloads import identities, observed_gangs, outlines
 
 NOT_YET_S = patience.BEHIND_S
 """An object of the Workload that was not seen yet is waited for so long; then Kueue is to ask again after the same time.
@@ -33,6 +34,22 @@ RENEW_S = 0.5
 """Their changes are looked at together after so long. The loop has read new labels of nodes by then."""
 
 
+class Planner(Protocol):
+    """What the admission check needs of the control loop; `ControlLoop` describes the members."""
+
+    view: gang_views.GangView
+    tracked: dict[str, tracked_gangs.TrackedGang]
+
+    @property
+    def compiled(self) -> fleet.Compiled: ...
+
+    def reserve(self, workload: observed_gangs.ObservedGang, reserver: str) -> None: ...
+
+    def runs_for(self, key: str, reserver: str) -> None: ...
+
+    def cancel(self, reserver: str) -> None: ...
+
+
 @dataclass(slots=True, eq=False)
 class Reservations:
     """The planner that the admission check asks.
@@ -44,7 +61,7 @@ class Reservations:
     """
 
     known: world.World
-    loop: control_loop.ControlLoop | None = None
+    loop: Planner | None = None
     _check: check_controller.Controller | None = field(default=None)
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
     _asked: dict[str, gangs.Gang | None] = field(default_factory=dict)

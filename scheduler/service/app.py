@@ -23,7 +23,8 @@ import uvicorn
 from scheduler.cluster import world
 from scheduler.common import heap
 from scheduler.common.apiserver import client, side_threads
-from scheduler.service import explanation, history
+from scheduler.explain import history
+from scheduler.service import explanation
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop
 from scheduler.service.metrics import meters as metering

@@ -18,12 +18,12 @@ from scheduler.explain import (
     explain_fleet,
     explain_gangs,
     explain_whatif,
+    history,
     manifest,
     recorded_gangs,
 )
 from scheduler.objects import pods
 from scheduler.record import gang_records, journals
-from scheduler.service import history
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import console_questions, memory_uses
 from scheduler.web import explain_routes, openapi

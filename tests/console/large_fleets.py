@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 from starlette.routing import Route
 
-from scheduler.explain import explain_gangs
+from scheduler.explain import explain_gangs, history
 from scheduler.gang import decision_machine, events
-from scheduler.service import explanation, history
+from scheduler.service import explanation
 from scheduler.service.replica import console_questions, memory_uses
 from scheduler.web import explain_routes
 from scheduler.web.console import pages

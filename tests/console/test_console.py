@@ -2,8 +2,8 @@
 
 import asyncio
 
+from scheduler.explain import history
 from scheduler.gang import events
-from scheduler.service import history
 from scheduler.web import server
 from tests.console import browser, large_fleets, pictures
 from tests.placement import fleets

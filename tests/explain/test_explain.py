@@ -14,10 +14,10 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import paths, timestamps
-from scheduler.explain import explain_gangs
+from scheduler.explain import explain_gangs, history
 from scheduler.lifecycle import gang_registry, patience
 from scheduler.objects.pods import Owner, read
-from scheduler.service import app, config, history
+from scheduler.service import app, config
 from scheduler.workloads import identities, observed_gangs
 from tests.explain import questions
 from tests.explain.jobs import job

@@ -8,9 +8,8 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import paths
-from scheduler.explain import explain_gangs, explain_whatif, manifest
+from scheduler.explain import explain_gangs, explain_whatif, history, manifest
 from scheduler.model import names
-from scheduler.service import history
 from scheduler.workloads import well_known
 from tests.explain import questions
 from tests.explain.access_rights import Rights

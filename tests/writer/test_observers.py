@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from scheduler.cluster import mirror
+from scheduler.explain import history
 from scheduler.gang import effects, events
 from scheduler.lifecycle import tracked_gangs
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
-from scheduler.service import history
 from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import observers, timelines
 

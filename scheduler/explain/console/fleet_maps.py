@@ -8,10 +8,9 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.explain import explain_gangs, unavailable_gpus
+from scheduler.explain import explain_gangs, loop_views, unavailable_gpus
 from scheduler.explain.console import console_types
 from scheduler.placement import placements
-from scheduler.service.loop import control_loop
 from scheduler.snapshot import topologies
 
 FREE, SHARED, OTHERS, HIDDEN = 0, -1, -2, -3
@@ -105,7 +104,7 @@ class FleetMap:
             self._changed = np.full(len(rows), self.version, dtype=np.int64)
         self._rows = rows
 
-    def _devices(self, loop: control_loop.ControlLoop, held: Sequence[placements.Placement]) -> Ints:
+    def _devices(self, loop: loop_views.LoopView, held: Sequence[placements.Placement]) -> Ints:
         """Return of each node with GPUs whether it is open, its failed GPUs, and the owner of each GPU, (N, 2 + G)."""
         self._number(held)
         snapshot, unavailable = loop.machine.snapshot, unavailable_gpus.of(loop.compiled, loop.machine.snapshot)

@@ -3,9 +3,8 @@
 from collections.abc import Sequence
 
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.explain import explain_fleet, explain_gangs, recorded_gangs
+from scheduler.explain import explain_fleet, explain_gangs, history, recorded_gangs
 from scheduler.explain.console import console_types
-from scheduler.service import history
 
 
 def overview(

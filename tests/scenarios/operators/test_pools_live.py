@@ -7,10 +7,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.explain import explain_gangs
+from scheduler.explain import explain_gangs, history
 from scheduler.gang.constraints import pool_replicas
 from scheduler.model import names
-from scheduler.service import history
 from tests.support import live
 from tests.support.cluster_pods import labelled
 from tests.support.custom_resources import INFERENCE, install

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
+from scheduler.explain import history
 from scheduler.model import names
 from scheduler.record import gang_records, replays
-from scheduler.service import history
 from tests.support import live, scenarios, towns
 from tests.support.custom_resources import SIGS, install
 from tests.support.statuses import events_with_reason

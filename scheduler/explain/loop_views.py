@@ -1,0 +1,35 @@
+"""What explanations read of the control loop."""
+
+from collections.abc import Callable, Iterator
+from typing import Protocol
+
+from scheduler.cluster import fleet, world
+from scheduler.forecast import start_times
+from scheduler.gang import decision_machine
+from scheduler.lifecycle import context, tracked_gangs
+from scheduler.lifecycle.views import gang_views
+from scheduler.model import reasons
+
+
+class LoopView(Protocol):
+    """The loop of one term; `ControlLoop` describes the members."""
+
+    known: world.World
+    view: gang_views.GangView
+    leads: bool
+    clock: Callable[[], float]
+    tracked: dict[str, tracked_gangs.TrackedGang]
+    expected: dict[str, start_times.Expected]
+
+    @property
+    def core(self) -> context.Context: ...
+
+    @property
+    def compiled(self) -> fleet.Compiled: ...
+
+    @property
+    def machine(self) -> decision_machine.Machine: ...
+
+    def declined(self) -> Iterator[tracked_gangs.TrackedGang]: ...
+
+    def why(self, key: str) -> reasons.Rejection | None: ...
