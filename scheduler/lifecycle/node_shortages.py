@@ -50,12 +50,11 @@ def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, 
     stale = [pod for pod in gated if pod.unbound != text]
     show_at = max(since + SHOW_S, gang.tried_at + patience.BEHIND_S)
     if all(pod.unbound for pod in stale):
-        reason = scheduler_signs.no_nodes(gang.said.partition(":")[0], alone)
-        news = gang.lone and not all(pod.unbound.startswith(reason) for pod in stale)
+        news = gang.lone and gang.about.reason is not gang.shown_reason
         pause_s = min(SHOW_S, patience.BEHIND_S) if news else max(SHOW_S, RENEW_S * len(stale))
         show_at = max(show_at, gang.shown_at + pause_s)
     if stale and now >= show_at:
-        gang.shown_at = now
+        gang.shown_at, gang.shown_reason = now, gang.about.reason
         yield SetCondition(stale, Condition.NO_NODE if alone else Condition.NO_NODES, gang.said)
     elif stale:
         yield WakeAt(gang, show_at)

@@ -120,11 +120,14 @@ class OverduePods:
 
     def text(self, members: Iterable[pods.Pod] | None = None) -> str:
         """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""
+        return "".join(f"; {words}" for words in self.clauses(members))
+
+    def clauses(self, members: Iterable[pods.Pod] | None = None) -> list[str]:
+        """Return the parts of `text`."""
         keys = self._late if members is None else [(pod.namespace, pod.name) for pod in members]
         late = [self._late[key] for key in keys if key in self._late]
         others = reasons.counted(len(late) - NAMED, "more pod does", "more pods do")
-        more = f"; {others} not end either" if len(late) > NAMED else ""
-        return "".join(f"; {said}" for said in late[:NAMED]) + more
+        return late[:NAMED] + [f"{others} not end either"] * (len(late) > NAMED)
 
     def in_the_way(self, gang: gangs.Gang, fleet: topologies.Topology) -> str:
         """Say `text` of the pods on nodes that a gang may choose, whatever their taints: a dead node has some."""

@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.lifecycle import gang_phases
+from scheduler.model import reasons
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
@@ -53,6 +54,34 @@ class IllegalState(AssertionError):
     """Fields of a tracked gang contradict each other."""
 
 
+@dataclass(frozen=True, slots=True)
+class MessageFacts:
+    """What a message about a refused gang was made from, so that no code has to read the message.
+
+    Attributes
+    ----------
+    progress : str
+        The words for how many of its pods run and wait; only compared with the next ones.
+    offer : JsonDict or None
+        What others could do for it, as the status has it.
+    status : str
+        The message for the status, which has a field for the reason; "" for the same as in Events.
+    """
+
+    refusal: reasons.Rejection | None = None
+    progress: str = ""
+    offer: JsonDict | None = None
+    status: str = ""
+
+    @property
+    def reason(self) -> reasons.Reason | None:
+        """Return the reason of the refusal."""
+        return self.refusal.reason if self.refusal else None
+
+
+NO_FACTS = MessageFacts()
+
+
 @dataclass(slots=True, eq=False)
 class TrackedGang:
     """One gang.
@@ -77,6 +106,10 @@ class TrackedGang:
         Writes that failed since the last one that succeeded.
     said : str
         The last message about it in Events and status.
+    about : MessageFacts
+        What that message was made from.
+    shown_reason : Reason or None
+        Of the refusal that the conditions of its pods show to autoscalers.
     said_of : frozenset of str
         UIDs of the pods that it had then: they have the Events, and may own the record.
     told_of_wait : frozenset of str
@@ -142,6 +175,8 @@ class TrackedGang:
     evicted_at: float | None = None
     failures: int = 0
     said: str = ""
+    about: MessageFacts = field(default=NO_FACTS, kw_only=True)
+    shown_reason: reasons.Reason | None = field(default=None, kw_only=True)
     said_of: frozenset[str] = frozenset()
     told_of_wait: frozenset[str] = frozenset()
     follows_bound: bool = False
@@ -267,7 +302,7 @@ class TrackedGang:
         differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
         if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):
             self.said_of, self.said, self.lacks, differs = frozenset(), "", True, True
-            self.follows_bound = False
+            self.about, self.follows_bound = NO_FACTS, False
         if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
             self.reopen()
 
@@ -486,11 +521,12 @@ class TrackedGang:
 
     # What was said of it.
 
-    def says(self, text: str) -> bool:
+    def says(self, text: str, about: MessageFacts = NO_FACTS) -> bool:
         """Take the last message, "" if none holds any more; return whether it is another one than before."""
         changed = self.said != text
         if changed:
             self.said, self.said_of, self.follows_bound = text, frozenset(self.uids), False
+            self.about = about
         return changed
 
     def has_told_of_wait(self) -> None:

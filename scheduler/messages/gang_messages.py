@@ -117,14 +117,15 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     return f"{reasons.counted(running, 'pod runs', 'pods run')}, {waits}: "
 
 
-def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> str:
-    """Say whether there is room for more pods of a gang that runs."""
+def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None, named: bool = True) -> str:
+    """Say whether there is room for more pods of a gang that runs; if `named`, with the reason of a refusal."""
     count = len(gang.plan.pods) if gang.plan else 0
     runs = reasons.counted(count, "pod runs", "pods run")
     if refusal is None:
         return f"{runs}, and {more} more may come"
     lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "room"
-    return f"{runs}, and there is no {lacking} for {more} more: {refusal_messages.text(refusal)}"
+    why = refusal_messages.text(refusal) if named else refusal_messages.message(refusal)
+    return f"{runs}, and there is no {lacking} for {more} more: {why}"
 
 
 def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
@@ -266,7 +267,7 @@ def left_out(compiled: fleet.Compiled) -> str:
 
 def unread(compiled: fleet.Compiled) -> str:
     """Say which nodes may have other devices than Muster counts, and why; "" for none."""
-    flawed = [(node, reason) for node, reason in compiled.closed.items() if reason.startswith(fleet.FLAWED)]
+    flawed = [(node, reason) for node, reason in compiled.closed.items() if node in compiled.flawed]
     return (f"; nodes with GPUs that take nothing new: {_counted(flawed)}" if flawed else "") + left_out(compiled)
 
 

@@ -18,14 +18,19 @@ NAMED = 3
 
 
 def incomplete(ctx: Context, gang: TrackedGang) -> str:
-    """Say why a gang without a plan does not get what it waits for; "" for nothing known."""
-    why = _lacks_quota(ctx, gang) or ctx.overdue.text(gang.pods).removeprefix("; ")
+    """Say after a semicolon why a gang without a plan does not get what it waits for; "" for nothing known."""
+    why = _clause(_lacks_quota(ctx, gang)) or ctx.overdue.text(gang.pods)
     if gang.workload.missing and not why:
-        why = (blocked_names(ctx, gang) or remedy(ctx, gang)).removeprefix("; ")
-        why = why or labelled_groups.disagreement(gang.workload, ctx.objects)
-        why = why or held_up(ctx, gang) or gang_messages.unmade(gang)
-    kept = "devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
-    return "; ".join(filter(None, (why or gang_messages.without_group(gang), kept)))
+        why = blocked_names(ctx, gang) or remedy(ctx, gang)
+        why = why or _clause(
+            labelled_groups.disagreement(gang.workload, ctx.objects) or held_up(ctx, gang) or gang_messages.unmade(gang)
+        )
+    kept = "; devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
+    return (why or _clause(gang_messages.without_group(gang))) + kept
+
+
+def _clause(words: str) -> str:
+    return words and f"; {words}"
 
 
 def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:

@@ -18,7 +18,40 @@ WHOLE_FLEET = "cluster"
 
 
 def summary(refusal: Rejection) -> str:
-    """Return a refusal in a sentence about the fleet. It claims a lack of capacity only where that is known."""
+    """Return a refusal as the engine sees it, in a sentence about the whole fleet."""
+    return around(refusal, _of_fleet(refusal))
+
+
+def text(refusal: Rejection) -> str:
+    """Return a refusal for a cluster's users."""
+    return f"{refusal.reason.value}: {message(refusal)}"
+
+
+def message(refusal: Rejection) -> str:
+    """Return `text` without the reason. What the engine calls the cluster is only the nodes that the gang may use."""
+    if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
+        return _of_fleet(refusal) + _bracketed(refusal)
+    where = "among" if requests.decoded(refusal.resource).kind in requests.SINGLE else "on"
+    lacks = f"gang {refusal.gang} lacks {_lack(refusal.missing, refusal.resource)} {where} the nodes that it may use"
+    return lacks + ", even when empty" * refusal.permanent + _bracketed(refusal)
+
+
+def detail(refusal: Rejection) -> str:
+    """Return the words for the causes of a refusal."""
+    return wording.describe(refusal.causes)
+
+
+def around(refusal: Rejection, words: str) -> str:
+    """Return words between the reason and the detail."""
+    return f"{refusal.reason.value}: {words}{_bracketed(refusal)}"
+
+
+def _bracketed(refusal: Rejection) -> str:
+    return f" ({detail(refusal)})" if refusal.causes else ""
+
+
+def _of_fleet(refusal: Rejection) -> str:
+    """Claim a lack of capacity only where that is known: a gang may wait beside free devices."""
     gang, missing = refusal.gang, refusal.missing
     match refusal.reason:
         case Reason.QUOTA:
@@ -38,26 +71,7 @@ def summary(refusal: Rejection) -> str:
             words += f"; nearest is {refusal.nearest}, which lacks {_lack(missing, refusal.resource)}" * bool(
                 refusal.nearest
             )
-    return around(refusal, words)
-
-
-def text(refusal: Rejection) -> str:
-    """Return a refusal for a cluster's users. What the engine calls the cluster is only the nodes that the gang may use."""
-    if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
-        return summary(refusal)
-    where = "among" if requests.decoded(refusal.resource).kind in requests.SINGLE else "on"
-    lacks = f"gang {refusal.gang} lacks {_lack(refusal.missing, refusal.resource)} {where} the nodes that it may use"
-    return around(refusal, lacks + ", even when empty" * refusal.permanent)
-
-
-def detail(refusal: Rejection) -> str:
-    """Return the words for the causes of a refusal."""
-    return wording.describe(refusal.causes)
-
-
-def around(refusal: Rejection, words: str) -> str:
-    """Return words between the reason and the detail."""
-    return f"{refusal.reason.value}: {words}" + (f" ({detail(refusal)})" if refusal.causes else "")
+    return words
 
 
 def _lack(missing: int, unit: str) -> str:

@@ -54,7 +54,7 @@ def _volumes(ctx: Context, report: Report) -> str:
 def _with_volumes(ctx: Context, report: Report, text: str) -> str:
     """Add the volumes that are being provisioned: one that pods share has them refused on all nodes but one."""
     volumes = _volumes(ctx, report)
-    return text if volumes in text else f"{text.removesuffix('.')}; {volumes}"
+    return f"{text}; {volumes}" if volumes else text
 
 
 def _quorum(ctx: Context, report: Report) -> str:
@@ -65,7 +65,8 @@ def _quorum(ctx: Context, report: Report) -> str:
 def _refused(ctx: Context, report: Report) -> str:
     refused = list(filter(scheduler_signs.is_refused, report.pods))
     which = f"{refused[0].name} is refused: " if len(refused) < len(report.pods) else ""
-    return _with_volumes(ctx, report, _not_bound(report, which + refused[0].unbound))
+    verdict = refused[0].unbound.removesuffix(".") if _volumes(ctx, report) else refused[0].unbound
+    return _with_volumes(ctx, report, _not_bound(report, which + verdict))
 
 
 def _gated_member(_: Context, report: Report) -> str:
@@ -77,15 +78,17 @@ def _gated_member(_: Context, report: Report) -> str:
     )
 
 
-def _unbound(report: Report, cause: str, otherwise: str = "") -> str:
-    return gang_messages.unbound(report.pods, report.seconds, otherwise, cause)
+def _unbound(report: Report, cause: str) -> str:
+    return gang_messages.unbound(report.pods, report.seconds, cause=cause)
 
 
 def _timeout(ctx: Context, report: Report) -> str:
     if gated := [pod for pod in report.pods if names.GATE in pod.gates]:
         return gang_messages.unreleased(gated, report.seconds, report.gang.said)
     cause = report.detail or unbound_pods.first_exclusion(ctx, report.gang, report.pods)
-    return _with_volumes(ctx, report, _unbound(report, cause, _volumes(ctx, report)))
+    if cause or any(map(scheduler_signs.is_refused, report.pods)):
+        return _with_volumes(ctx, report, _unbound(report, cause))
+    return _unbound(report, _volumes(ctx, report))
 
 
 def _stranded(ctx: Context, report: Report) -> str:
@@ -126,7 +129,7 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.CLASS_UNPUBLISHED: lambda ctx, r: (
         missing_pod_messages.kept_places(ctx, r.gang) + gang_messages.left_out(ctx.compiled)
     ),
-    Topic.INCOMPLETE: lambda ctx, r: gang_messages.incomplete(r.gang, missing_pod_messages.incomplete(ctx, r.gang)),
+    Topic.INCOMPLETE: lambda ctx, r: gang_messages.incomplete(r.gang) + missing_pod_messages.incomplete(ctx, r.gang),
     Topic.PLAN_DROPPED: lambda _, r: gang_messages.incomplete(r.gang),
     Topic.NO_VERDICT: lambda _, r: gang_messages.unjudged(r.pods[0].scheduler),
     Topic.REFUSED: _refused,

@@ -108,7 +108,6 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
     released = phase is Phase.RUNNING or reason == NOT_STARTED or (reason == NOT_BOUND and bool(planned))
     holds = {"Planned": bool(planned), "Allocated": released, "Released": released}
     why = reason or phase.value
-    text = text.replace(f"{why}: ", "", 1) if reason else text  # an Event has no other place for the reason
     return {
         "phase": phase.value,
         "reason": why,

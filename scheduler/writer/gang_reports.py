@@ -6,17 +6,17 @@ import functools
 import re
 import time
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import structlog
 
 from scheduler.cluster import shared_claims, world
 from scheduler.common.apiserver import errors, timestamps
-from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
 from scheduler.messages import annotation_advice, gang_messages, inference_pools, level_advice, refusal_messages
 from scheduler.model import names, reasons
 from scheduler.writer import (
@@ -62,8 +62,8 @@ class GangReports:
         Gangs of which something else is said than before: the conditions of their pods may have to follow.
     lacking : set of key
         Gangs of which was said that they lack pods, or keep devices; the reader removes those that keep none.
-    _quiet : dict of (key, word) to (TrackedGang, Reason, str) or None
-        Gangs that had such an Event within `QUIET_S`, with what only their status has said since.
+    _quiet : dict of (key, word) to (TrackedGang, Reason, str, bool) or None
+        Gangs that had such an Event within `QUIET_S`, with what only their status has said since, and whether they ran then.
     _missed : dict of key to dict of UID to list of str
         The volume claims that pods were last told to lack.
     """
@@ -73,7 +73,7 @@ class GangReports:
     recorder: event_recorder.EventRecorder
     retold: set[str] = field(default_factory=set, kw_only=True)
     lacking: set[str] = field(default_factory=set, kw_only=True)
-    _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, kubernetes_events.Reason, str] | None] = field(
+    _quiet: dict[tuple[str, str], tuple[tracked_gangs.TrackedGang, kubernetes_events.Reason, str, bool] | None] = field(
         default_factory=dict, kw_only=True
     )
     _tasks: set[asyncio.Task[None]] = field(default_factory=set, kw_only=True)
@@ -131,33 +131,37 @@ class GangReports:
         """There is no room for the gang now, or for the rest of it."""
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
             return
-        same = gang.reason == rejection.reason.value and gang.said.startswith(gang_messages.running(gang))
-        if same and gang.waits_untold():
-            text = _waiting(gang, rejection, closed)
-            self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text, again=True)
-            return
-        again = gang.lone and gang.said.startswith(f"{rejection.reason.value}:")  # it has no status with a reason
-        if _lacks_a_part(gang) or again or (same and gang.plan is not None):
+        text, about = _waiting(gang, rejection, closed)
+        before, word, reason = gang.about, rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
+        same = gang.reason == word and about.progress in ("", before.progress)
+        again = (
+            gang.lone and before.reason is rejection.reason and not before.progress
+        )  # it has no status with a reason
+        if same and gang.waits_untold():  # its new pods get an Event even if the words are the same
+            changed = gang.says(text, about)
+            self._record_seldom(gang, reason, word, text)
+            if changed:
+                self._write_status(gang, word, text)
+        elif _lacks_a_part(gang) or again or (same and gang.plan is not None):
             self.renew_waiting(gang, rejection, closed)
-            return
-        text = _waiting(gang, rejection, closed)
-        say = self._say if gang.plan is None else self._say_seldom
-        say(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
+        else:
+            (self._say if gang.plan is None else self._say_seldom)(gang, reason, word, text, about)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
         """The gang lacks something else than before: that is in its status, and no Event.
 
         A lone pod has no status, so it gets an Event where more than numbers differ.
         """
-        text = _waiting(gang, rejection, closed)
         if _lacks_a_part(gang):
             return
+        text, about = _waiting(gang, rejection, closed)
+        word, reason = rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
         if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
-            self._say_seldom(gang, kubernetes_events.Reason.GANG_WAITING, rejection.reason.value, text)
-        elif gang.says(text):
-            self._write_status(gang, rejection.reason.value, text)
-            if self._quiet.get(key := (gang.key, rejection.reason.value)):  # the Event that is due has the newer words
-                self._quiet[key] = gang, kubernetes_events.Reason.GANG_WAITING, text
+            self._say_seldom(gang, reason, word, text, about)
+        elif gang.says(text, about):
+            self._write_status(gang, word, text)
+            if self._quiet.get((gang.key, word)):  # the Event that is due has the newer words
+                self._record_seldom(gang, reason, word, text)
 
     def say_offered(
         self,
@@ -173,16 +177,12 @@ class GangReports:
         """
         if _lacks_a_part(gang):
             return
-        text = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
-        reason, word, proposal = (
-            kubernetes_events.Reason.ROOM_OFFERED,
-            rejection.reason.value,
-            gang_placement.offer(offer),
-        )
-        if not quiet and gang_messages.OFFERED not in gang.said:
-            self._say(gang, reason, word, text, proposal)
-        elif gang.says(text):
-            self._write_status(gang, word, text, proposal)
+        text, about = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
+        about = replace(about, offer=gang_placement.offer(offer))
+        if not quiet and gang.about.offer is None:
+            self._say(gang, kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value, text, about)
+        elif gang.says(text, about):
+            self._write_status(gang, rejection.reason.value, text)
 
     def say_expected(
         self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
@@ -203,9 +203,10 @@ class GangReports:
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
         """There never will be room for the gang, unless nodes come back that are left out now."""
-        remedy = gang_messages.remedy(rejection, gang)
-        text = f"{refusal_messages.text(rejection)}{remedy}{left_out}{gang_messages.older_pods(gang)}"
-        self._say_news(gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, text)
+        after = f"{gang_messages.remedy(rejection, gang)}{left_out}{gang_messages.older_pods(gang)}"
+        self._say_news(
+            gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, *_refused(rejection, "", after)
+        )
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """The gang contradicts itself; what runs of it runs on."""
@@ -256,35 +257,29 @@ class GangReports:
         reason: kubernetes_events.Reason,
         word: str,
         text: str,
-        again: bool = False,
+        about: MessageFacts = NO_FACTS,
     ) -> None:
-        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word.
-
-        What was said last gets another Event only with `again`.
-        """
-        changed = gang.says(text)
-        if not (changed or again):
-            return
-        if (gang.key, word) in self._quiet:
-            self._quiet[gang.key, word] = gang, reason, text
-        else:
+        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word."""
+        if gang.says(text, about):
             self._record_seldom(gang, reason, word, text)
-        if changed:
             self._write_status(gang, word, text)
 
     def _record_seldom(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
     ) -> None:
+        """Record an Event, or defer it if one with the same word was recorded within `QUIET_S`."""
+        if (gang.key, word) in self._quiet:
+            self._quiet[gang.key, word] = gang, reason, text, _runs(gang)
+            return
         self._record(gang, reason, text)
         self._quiet[gang.key, word] = None
         asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, word)
 
     def _end_quiet(self, key: str, word: str) -> None:
-        """Record what the status has said meanwhile, if it still holds."""
-        untold = self._quiet.pop((key, word), None)
-        if untold is not None:
-            gang, reason, text = untold
-            if gang.said == text and not _has_stopped(gang, text):
+        """Record the deferred Event if it still holds. When a gang stops running, its status follows only after a while."""
+        if deferred := self._quiet.pop((key, word), None):
+            gang, reason, text, ran = deferred
+            if gang.said == text and (_runs(gang) or not ran):
                 self._record_seldom(gang, reason, word, text)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
@@ -293,7 +288,8 @@ class GangReports:
         gang.growth = text if refusal else ""
         if refusal is not None:
             gang.lacks = True
-            self._say(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text)
+            about = MessageFacts(status=gang_messages.grows(gang, more, refusal, named=False))
+            self._say(gang, kubernetes_events.Reason.GANG_WAITING, refusal.reason.value, text, about)
         else:
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
 
@@ -368,26 +364,28 @@ class GangReports:
         reason: kubernetes_events.Reason,
         word: str,
         text: str,
-        offer: JsonDict | None = None,
+        about: MessageFacts = NO_FACTS,
     ) -> None:
         """Record an Event and write the status of the GangPlacement, unless the same was said last."""
-        if not gang.says(text):
-            return
-        self._record(gang, reason, text)
-        self._write_status(gang, word, text, offer)
+        if gang.says(text, about):
+            self._record(gang, reason, text)
+            self._write_status(gang, word, text)
 
     def _say_news(
-        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
+        self,
+        gang: tracked_gangs.TrackedGang,
+        reason: kubernetes_events.Reason,
+        word: str,
+        text: str,
+        about: MessageFacts = NO_FACTS,
     ) -> None:
         """Say something, with no Event where only numbers differ: they change with time, and with every node."""
         if _is_news(gang, text):
-            self._say(gang, reason, word, text)
-        elif gang.says(text):
+            self._say(gang, reason, word, text, about)
+        elif gang.says(text, about):
             self._write_status(gang, word, text)
 
-    def _write_status(
-        self, gang: tracked_gangs.TrackedGang, word: str, text: str, offer: JsonDict | None = None
-    ) -> None:
+    def _write_status(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
         self.retold.add(gang.key)
         if gang.plan is not None:
             self._remark(gang, word, text)
@@ -395,11 +393,12 @@ class GangReports:
         if gang.lone:
             return
         gang.gets_record()
+        message, offer = gang_statuses.message(gang), gang.about.offer
         gang.gives_reason(word, offer)
         phase = gang_statuses.phase(gang)
         self._until_written(
             f"say {gang.key}",
-            lambda: self.writer.records.say(gang.workload, phase, word, text, offer),
+            lambda: self.writer.records.say(gang.workload, phase, word, message, offer),
             lambda: gang.said == text and gang.plan is None,
         )
 
@@ -407,13 +406,13 @@ class GangReports:
         """Write the status of a gang whose plan stands."""
         gang.gives_reason(word)
         if gang.recorded:
-            phase, plan = gang_statuses.phase(gang), gang.plan
+            phase, plan, message = gang_statuses.phase(gang), gang.plan, gang_statuses.message(gang)
 
             def holds() -> bool:
                 return gang.said == text and gang.plan is plan
 
             async def remark() -> None:
-                if not await self.writer.records.remark(gang.workload.identity, phase, word, text) and holds():
+                if not await self.writer.records.remark(gang.workload.identity, phase, word, message) and holds():
                     await self._restore(gang)
 
             self._until_written(f"say {gang.key}", remark, holds)
@@ -486,19 +485,22 @@ async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds:
             return
 
 
-def _has_stopped(gang: tracked_gangs.TrackedGang, text: str) -> bool:
-    """Return whether a gang that was said to run has no pod on a node any more: its status follows only after a while."""
-    living = (member.pod for member in gang.workload.members if not member.pod.gone)
-    return text.startswith("the gang runs") and not any(pod.node for pod in living)
+def _runs(gang: tracked_gangs.TrackedGang) -> bool:
+    return any(pod.node and not pod.gone for pod in gang.pods)
 
 
 def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
     return NUMBERS.sub("", text) != NUMBERS.sub("", gang.said)
 
 
-def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> str:
-    why = refusal_messages.text(rejection)
-    return f"{gang_messages.running(gang)}{why}{gang.avoided}{closed}{gang_messages.older_pods(gang)}"
+def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> tuple[str, MessageFacts]:
+    return _refused(rejection, gang_messages.running(gang), f"{gang.avoided}{closed}{gang_messages.older_pods(gang)}")
+
+
+def _refused(rejection: reasons.Rejection, progress: str, after: str) -> tuple[str, MessageFacts]:
+    """Return a refusal between other words for an Event, which has no other place for the reason, and its facts."""
+    status = f"{progress}{refusal_messages.message(rejection)}{after}"
+    return f"{progress}{refusal_messages.text(rejection)}{after}", MessageFacts(rejection, progress, status=status)
 
 
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:

@@ -30,6 +30,11 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
     return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
 
 
+def message(gang: tracked_gangs.TrackedGang) -> str:
+    """Return the last message about a gang as its status has it."""
+    return gang.about.status or gang.said
+
+
 def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
     """Return whether a gang needs all its pods, and one that was released has no node.
 
@@ -46,6 +51,6 @@ async def write_again(records: placement_writer.PlacementWriter, gang: tracked_g
         return
     if gang.plan is not None:
         record = await records.write(gang.workload, gang.plan)
-        await records.update_status(record, phase(gang), gang.reason if gang.said else "", gang.said)
+        await records.update_status(record, phase(gang), gang.reason if gang.said else "", message(gang))
     elif gang.said:
-        await records.say(gang.workload, phase(gang), gang.reason, gang.said, gang.offer)
+        await records.say(gang.workload, phase(gang), gang.reason, message(gang), gang.offer)

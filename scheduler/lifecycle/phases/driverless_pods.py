@@ -3,7 +3,6 @@
 import dataclasses
 import math
 
-from scheduler.cluster import fleet
 from scheduler.gang import effects
 from scheduler.lifecycle import actions, patience
 from scheduler.lifecycle.actions import Step, WakeAt
@@ -38,7 +37,7 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
         return Report(gang, Topic.NODES_DELETED, names=absent)
     if left := sorted(name for name, node in nodes.items() if node is None):
         return Report(gang, Topic.NODES_GONE, names=left)
-    if stuck := [pod for pod in bound if pod.unprepared and ctx.compiled.closed.get(pod.node) == fleet.WITHDRAWN]:
+    if stuck := [pod for pod in bound if pod.unprepared and pod.node in ctx.compiled.withdrawn]:
         return Report(gang, Topic.DRIVER_GONE, stuck)
     if lost := without_devices(ctx, gang):
         return Report(gang, Topic.CLAIM_REPLACED, lost)
@@ -78,5 +77,5 @@ def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
 
 def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: observed_gangs.Member) -> bool:
     """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
-    withdrawn = ctx.compiled.closed.get(member.pod.node) == fleet.WITHDRAWN
+    withdrawn = member.pod.node in ctx.compiled.withdrawn
     return withdrawn or bool(ctx.view.hidden(dataclasses.replace(workload, members=(member,)), ctx.compiled))

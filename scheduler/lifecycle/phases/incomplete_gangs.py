@@ -45,10 +45,8 @@ def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
             # Claims may be allocated; only ungated pods are given up in time.
             yield from running_gangs.resume_write(ctx, gang, now)
         return
-    if (
-        shared_claims.GIVEN_UP in gang.workload.waiting_for
-    ):  # its node may become schedulable again, which wakes no gang
-        yield WakeAt(gang, now + patience.SAY_S)
+    if any(shared_claims.given_up(pod, ctx.known) for pod in gang.pods):
+        yield WakeAt(gang, now + patience.SAY_S)  # its node may become schedulable again, which wakes no gang
     for key in holders_of_volumes(ctx).leaving(gang, now):
         detail = f"{gang.key} needs its volume"
         yield actions.request_eviction(ctx.registry.gangs[key], effects.Eviction.PREEMPTED, detail)

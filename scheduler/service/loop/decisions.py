@@ -81,7 +81,7 @@ class Decisions(context.Context):
         self.idle: dict[str, tuple[snapshots.Grant, ...]] = {}
         self.budgets = budget_updates.BudgetUpdates(self)
         self.count_foreign_usage: Callable[[float], None] = lambda _: None
-        executor.overdue = self.overdue.text
+        executor.overdue = lambda holders: "; ".join(self.overdue.clauses(holders))
 
     def run(self, step: actions.Step[actions.Result], now: float) -> actions.Result:
         """Carry out the actions of a step, each before the step goes on, and return its result."""

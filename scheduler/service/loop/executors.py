@@ -535,7 +535,7 @@ class Executor(gang_reports.GangReports):
 
             async def say_overdue(holders: list[pods.Pod]) -> None:
                 nonlocal said
-                if (text := self.evictor.refusal(holders) or self.overdue(holders).removeprefix("; ")) and text != said:
+                if (text := self.evictor.refusal(holders) or self.overdue(holders)) and text != said:
                     said = text
                     await self.say_occupied(gang, text, grows)
                     self.retold.add(gang.key)

@@ -10,7 +10,7 @@ import structlog
 from scheduler.forecast import past_forecasts, past_gangs, start_times
 from scheduler.gang import effects, events
 from scheduler.lifecycle.views import recreated_gangs
-from scheduler.messages import forecast_grounds, wording
+from scheduler.messages import forecast_grounds
 from scheduler.model import causes
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
@@ -97,7 +97,8 @@ class Forecasts(observers.Listener):
         entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
         if entry is None or entry.number != number:
             return False
-        return not (gang and (gang.left or wording.describe([causes.TOO_FEW_NODES]) in gang.said))
+        refusal = gang.about.refusal if gang else None
+        return not (gang and gang.left) and not (refusal and causes.TOO_FEW_NODES in refusal.causes)
 
     def _ending(self) -> dict[str, float]:
         """Return in how many seconds gangs are gone whose pods are all being deleted and do not come back.

@@ -12,6 +12,8 @@ from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.forecast import past_gangs, start_times
 from scheduler.gang import decision_machine, events
+from scheduler.lifecycle import tracked_gangs
+from scheduler.model import causes, reasons
 from scheduler.service.replica import forecast_workers, forecasts
 from tests.explain import questions
 from tests.support import live
@@ -177,7 +179,8 @@ async def test_a_slow_forecast_is_not_said_of_a_gang_for_which_it_does_not_hold_
                 machine.handle(events.GangCancelled("next"), 1)
                 machine.handle(events.GangSubmitted(gang("next", 6)), 2)
             else:
-                tracked.said = "lacks 4 GPUs (they could not hold it even if nothing ran)"
+                refusal = reasons.Rejection(tracked.key, reasons.Reason.CLOSED, causes=(causes.TOO_FEW_NODES,))
+                tracked.says("lacks 4 GPUs", tracked_gangs.MessageFacts(refusal))
             return {"next": start_times.Expected(10, 20, 30)}
 
     loop = types.SimpleNamespace(
