@@ -15,13 +15,14 @@ PYTHON ?= $(shell for p in python3.13 python3.12 python3.11 python3; do command 
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+BASE ?= main
 # A shim that exists but does not run (pyenv, asdf) counts as absent.
 # The stand-in for the driver library is C: where no compiler is, one comes as a Python package.
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo test test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
-.PHONY: stage-types stage-computing stage-waiting stage-installation stage-testbed
+.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
+.PHONY: stages stage-lint stage-arch stage-types stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-17s %s\n", $$1, $$2}'
@@ -47,32 +48,64 @@ demo: $(STAMP) ## a gang on exact devices, a refusal explained, then three polic
 	$(BIN)/python -m tests.demo
 	$(BIN)/muster-sim demo --out build/demo
 
-test: $(STAMP) ## everything that CI runs; the end of each stage lists what was skipped, and why
-	$(MAKE) -j 2 lint modules kernels parts
-	$(MAKE) -j 3 stage-computing stage-waiting stage-installation stage-testbed
+check: $(STAMP) ## within a minute: lint, import contracts, the tests of the folders that differ from BASE
+	@$(BIN)/python -m tests.check $(BASE)
+
+test: stages ## lint, import contracts, types and the quick tests; needs no Go, no root and no other program
+
+test-cluster: stages ## all other tests: real clusters, other programs, slow ones; needs root
+
+# tests/stages.py gives each test one stage. `make test test-cluster` overlaps the stages of both targets.
+STAGES.test := lint arch types quick-waiting quick-computing
+STAGES.test-cluster := installation waiting computing testbed
+STAGES = $(foreach goal,$(MAKECMDGOALS),$(STAGES.$(goal)))
+
+# Each stage records its result instead of failing, so that one failure hides no later stage.
+stages: $(STAMP)
+	@mkdir -p build/stages build/junit && rm -f $(foreach name,$(STAGES),build/stages/$(name).* build/junit/$(name).xml)
+	@$(MAKE) --no-print-directory -k -j $(addprefix stage-,$(STAGES)) RECORD_ONLY=1 || true
+	@echo; code=0; for name in $(STAGES); do \
+	  result=$$(cat build/stages/$$name.result 2>/dev/null || echo 'did not run'); \
+	  printf '== %-16s %s\n' $$name "$$result"; [[ $$result = passed* ]] || code=1; \
+	done; exit $$code
 
 EVERY_TEST := scheduler simulator dra_driver muster_gateway tests
-INSTALLATION := $(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes
-# A stage that runs beside others prints its output in one piece, when it ends.
-aside = mkdir -p build; $(1) >build/$@.log 2>&1; code=$$?; printf '\n== $@: %d s\n' $$SECONDS; cat build/$@.log; exit $$code
+name = $(@:stage-%=%)
+PYTEST_STAGE = $(BIN)/python -m pytest -q -rs --stage=$(name) --junitxml=build/junit/$(name).xml
+record = echo "$$(test $$code = 0 && echo passed || echo FAILED) in $$SECONDS s" >build/stages/$(name).result; exit $(if $(RECORD_ONLY),0,$$code)
+# One stage at a time prints as it goes; those beside it print their output in one piece, when they end.
+shown = mkdir -p build/stages; printf '\n== %s\n' $(name); $(1) 2>&1 | tee build/stages/$(name).log; code=$${PIPESTATUS[0]}; $(record)
+aside = mkdir -p build/stages; $(1) >build/stages/$(name).log 2>&1; code=$$?; printf '\n== %s\n' $(name); cat build/stages/$(name).log; $(record)
+
+stage-lint stage-arch: $(STAMP)
+	@$(call aside,$(MAKE) --no-print-directory $(name))
 
 # What only computes takes the processor time that the other stages leave while they wait.
 stage-types: $(STAMP)
 	@$(call aside,nice $(BIN)/mypy)
 
-stage-computing: stage-types
-	@$(call aside,nice $(BIN)/python -m pytest -n 2 --dist worksteal -q -rs --timeout 1800 -m computing tests)
+stage-quick-computing: modules
+	@$(call aside,nice $(PYTEST_STAGE) -n 2 --dist worksteal --timeout 1800 tests)
 
-# Half of their time these tests wait for sockets, timers and programs: more workers than cores keep two cores busy.
-stage-waiting: $(STAMP)
-	$(BIN)/python -m pytest -n 4 --dist worksteal -q -rs -m "not computing and not testbed and not installation" $(EVERY_TEST)
+stage-computing: modules kernels $(filter stage-quick-computing,$(MAKECMDGOALS))
+	@$(call aside,nice $(PYTEST_STAGE) -n 2 --dist worksteal --timeout 1800 tests)
 
-stage-installation: $(STAMP)
-	@$(call aside,$(INSTALLATION))
+# Half of their time these tests wait for sockets, timers and programs.
+stage-quick-waiting: modules
+	@$(call shown,$(PYTEST_STAGE) -n 2 --dist worksteal $(EVERY_TEST))
 
-# Real clusters have leases and time limits of their own: only what gives way to them runs beside them.
-stage-testbed: stage-waiting stage-installation
-	$(BIN)/python -m pytest -n 3 --dist loadgroup -q -rs -m "testbed and not installation" tests
+stage-waiting: modules kernels parts
+	@$(call aside,$(PYTEST_STAGE) -n 3 --dist worksteal $(EVERY_TEST))
+
+stage-installation: modules parts
+	@$(call aside,$(PYTEST_STAGE) -s tests)
+
+# Real clusters have leases and time limits of their own: no stage that needs the processor on time runs beside them.
+stage-testbed: modules parts $(filter stage-quick-waiting stage-waiting,$(MAKECMDGOALS))
+	@$(call shown,$(PYTEST_STAGE) -n 3 --dist loadgroup tests)
+
+durations: $(STAMP) ## after a run of the tests: update the list of those that are too slow for `make test`
+	$(BIN)/python -m tests.durations $(wildcard build/junit/*computing.xml build/junit/*waiting.xml)
 
 test-assumptions: $(STAMP) ## what Muster assumes of Kubernetes, on the newest version and on the floor
 	$(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions tests/testbed/test_controllers.py
@@ -89,16 +122,16 @@ test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and 
 	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_ROUNDS=200 MUSTER_KILLS=all $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_every_branch.py
 
 test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah and mmdebstrap
-	$(INSTALLATION)
+	$(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes
 
 test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHROMIUM); writes pictures of it into build/console
-	$(BIN)/python -m pytest -q -rs tests/console
+	MUSTER_REWRITE=1 $(BIN)/python -m pytest -q -rs tests/console
 
 ai-evidence: $(STAMP) ## self-test evidence for CNCF's AI conformance; CHECKLIST=FILE is their list for a Kubernetes version
 	$(BIN)/python -m tests.evidence $(CHECKLIST)
 
-test-fast: $(STAMP) ## the quick tests
-	$(BIN)/python -m pytest -n 2 --dist worksteal -q -m "not slow and not testbed" $(EVERY_TEST)
+test-fast: $(STAMP) ## the tests of `make test`, without lint and types
+	$(BIN)/python -m pytest -n 2 --dist worksteal -q --stage=quick $(EVERY_TEST)
 
 cluster: $(STAMP) ## a real Kubernetes cluster on this machine, left running; UP="--nodes 0 --fleet fleet_500" changes it
 	$(BIN)/python -m tests.testbed up $(UP)

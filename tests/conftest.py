@@ -17,10 +17,8 @@ import hypothesis
 import pytest
 
 from scheduler.common import heap
-from tests import stages
 from tests.failures import pytest_configure  # noqa: F401  a hook
 from tests.support.virtual_time import virtual_time  # noqa: F401  a fixture
-from tests.testbed import fixtures
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,
     cluster,
@@ -35,6 +33,9 @@ from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the te
     space,
 )
 
+pytest_plugins = ["tests.stages"]
+
+gc.set_threshold(20_000)  # early, so that it also holds while thousands of tests are collected
 sys.dont_write_bytecode = False  # this process keeps its own too
 if sys.version_info < (3, 13):
     # To learn that a handler is no signal's number, it writes out the value of the asynchronous fixture: seconds for a scheduler.
@@ -51,7 +52,6 @@ hypothesis.settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "dev"))
 def rare_collections() -> Iterator[None]:
     """Keep the garbage collector off the thousands of tests and modules: it took a third of the time of a scheduler's test."""
     gc.freeze()
-    gc.set_threshold(20_000)
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(heap, "settle", lambda: None)  # each start of a scheduler would walk over them all
         yield
@@ -69,14 +69,6 @@ def traces() -> Path:
         end = pytest.fail if "MUSTER_TRACES" in os.environ else pytest.skip
         end(f"no published traces at {folder}; set MUSTER_TRACES to their folder")
     return folder
-
-
-@pytest.hookimpl(tryfirst=True)  # before marks select tests, and groups distribute them
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark each test for its stage and its worker."""
-    fixtures.pytest_collection_modifyitems(items)
-    for item in items:
-        stages.assign(item)
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:

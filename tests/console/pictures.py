@@ -1,9 +1,10 @@
 """Pictures of the console: of each view in `build/console`, and those that docs/console.md shows.
 
-A picture of the manual is renewed once the page looks otherwise, so that it stays true.
+`make test-console` renews a picture of the manual once the page looks different. Other runs change no tracked file.
 """
 
 import io
+import os
 from pathlib import Path
 
 import numpy as np
@@ -24,7 +25,7 @@ async def take(page: browser.Page, name: str) -> None:
     ALL.mkdir(parents=True, exist_ok=True)
     picture.save(ALL / f"{name}.png")
     shown = SHOWN / f"console-{name}.png"
-    if shown.exists() and is_otherwise(picture, shown):
+    if os.environ.get("MUSTER_REWRITE") and shown.exists() and is_otherwise(picture, shown):
         picture.quantize(128).save(shown, optimize=True)
 
 

@@ -28,11 +28,13 @@ def resolved(extra: str, others: list[str], folder: Path) -> str:
     return uv("pip", "compile", "--quiet", "--python-version", "3.11", "--extra", extra, *sources)
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("extra", EXTRAS)
 def test_each_extra_goes_together_with_client_libraries(extra: str, tmp_path: Path) -> None:
     assert resolved(extra, OTHERS, tmp_path) == ""
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("extra", EXTRAS)
 def test_each_extra_goes_together_with_older_ones(extra: str, tmp_path: Path) -> None:
     assert resolved(extra, FORMER, tmp_path) == ""

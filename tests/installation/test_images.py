@@ -99,6 +99,7 @@ def test_one_recipe_makes_all_environments() -> None:
     assert len(re.findall(r"COPY --from=required /opt/muster /opt/muster", text)) == text.count("\nENTRYPOINT ")
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("lock", ["scheduler", "driver", "gateway", "sim", "build"])
 def test_every_locked_package_has_a_wheel_for_arm64(lock: str, tmp_path: Path) -> None:
     """The recipe compiles nothing, so that one platform's images can be built on the other."""

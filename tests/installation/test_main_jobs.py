@@ -31,7 +31,7 @@ from tests.support import fleets, live
 from tests.testbed import embedded
 from tests.testbed.machine import ports
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.external, pytest.mark.slow]
 
 EVERYTHING = f"muster-scheduler[{','.join(project_extras.EXTRAS)}]"
 OTHER = "google-cloud-monitoring"

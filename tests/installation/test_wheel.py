@@ -13,6 +13,8 @@ import pytest
 from scheduler.installation import manifests
 from tests.installation.wheels import ROOT, uv
 
+pytestmark = pytest.mark.external
+
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:

@@ -98,6 +98,7 @@ def made(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.external
 async def test_the_certificates_of_the_text_serve_the_extender(made: Path) -> None:
     """kube-scheduler's certificate is let in; the server's own, of the same authority, is not one of a client."""
     context = tls.Renewed(tls.Tls(made / "tls.crt", made / "tls.key", made / "ca.crt")).context()

@@ -17,7 +17,7 @@ from scheduler.snapshot import snapshots
 from simulator import kernel
 from tests.placement import states
 
-pytestmark = pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed")]
 
 if kernel.AVAILABLE:
     from simulator.kernel import arrays, fragmentation, inflate, jit, rows, rules

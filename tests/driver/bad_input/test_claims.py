@@ -93,6 +93,7 @@ async def test_a_device_that_vanished_is_named_and_its_claim_is_not_lost(make_no
         assert untouched(node, held)
 
 
+@pytest.mark.external
 async def test_a_cdi_folder_that_cannot_be_written(make_node: MakeNode) -> None:
     node = make_node()
     with small_disk.mounted(node.cdi) as disk:
@@ -113,6 +114,7 @@ async def test_a_cdi_folder_that_cannot_be_written(make_node: MakeNode) -> None:
             assert untouched(node, held, fresh)
 
 
+@pytest.mark.external
 async def test_a_full_disk_refuses_new_claims_and_keeps_the_prepared_ones(make_node: MakeNode) -> None:
     node = make_node(mig_gpus=(7,))
     with small_disk.mounted(node.plugins) as disk:

@@ -80,6 +80,7 @@ async def whole(
     assert set((await errors_of(calls, *rivals)).values()) == {""}
 
 
+@pytest.mark.external
 async def test_a_file_of_no_claim_in_a_folder_that_cannot_be_written(make_node: MakeNode) -> None:
     node = make_node(mig_gpus=(7,))
     with small_disk.mounted(node.cdi) as disk:
@@ -134,6 +135,7 @@ async def test_a_checkpoint_of_a_newer_driver_beside_this_one_is_left_alone(make
         assert await errors_of(calls, wanted) == {"claim-1": ""}
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("damage", ["garbage", "removed"])
 async def test_started_on_a_full_disk_without_its_checkpoint(make_node: MakeNode, damage: str) -> None:
     node = make_node(mig_gpus=(7,))
@@ -158,6 +160,7 @@ async def test_started_on_a_full_disk_without_its_checkpoint(make_node: MakeNode
             await whole(node, driver, calls, *mine)
 
 
+@pytest.mark.external
 async def test_started_where_its_folder_cannot_be_written(make_node: MakeNode) -> None:
     node = make_node(mig_gpus=(7,))
     with small_disk.mounted(node.plugins) as disk:

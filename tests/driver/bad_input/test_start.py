@@ -58,6 +58,7 @@ async def test_nvml_that_fails_at_the_start(
         driver.stop()
 
 
+@pytest.mark.external
 async def test_folders_that_cannot_be_written_are_waited_for_and_a_signal_ends_that(
     short_folder: Path, starter: Zygote
 ) -> None:

@@ -318,6 +318,7 @@ async def test_files_of_prepared_claims_follow_the_toolkit(make_node):
         assert await named() == [False, True]
 
 
+@pytest.mark.external
 async def test_containers_may_read_the_metadata_where_selinux_decides(make_node):
     node = make_node()
     async with node.driver(), node.kubelet() as kubelet:

@@ -146,6 +146,7 @@ def entered(short_folder: Path) -> Path:
     return root
 
 
+@pytest.mark.external
 async def test_programs_run_below_the_root_of_the_gpu_driver_and_share_memory_of_a_limited_size(
     entered: Path, tmp_path: Path
 ) -> None:
@@ -208,6 +209,7 @@ def on_systemd(root: Path) -> mps_daemons.Daemons:
     return mps_daemons.Daemons(root / "var/lib/mps", "/var/lib/mps", programs, memory_mib=3)
 
 
+@pytest.mark.external
 async def test_the_end_of_the_drivers_container_ends_no_daemon(with_systemd: Path) -> None:
     old, new, memory = on_systemd(with_systemd), on_systemd(with_systemd), with_systemd / "var/lib/mps/job/shm"
     try:
@@ -225,6 +227,7 @@ async def test_the_end_of_the_drivers_container_ends_no_daemon(with_systemd: Pat
     assert not memory.exists()
 
 
+@pytest.mark.external
 async def test_a_daemon_of_an_ended_container_that_hangs_is_killed(
     with_systemd: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -238,6 +241,7 @@ async def test_a_daemon_of_an_ended_container_that_hangs_is_killed(
     assert not (with_systemd / "var/lib/mps/job").exists()
 
 
+@pytest.mark.external
 async def test_a_unit_whose_watcher_ends_goes_on(with_systemd: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As with a restart of the host's message bus."""
     monkeypatch.setattr(mps_daemons, "WATCH_S", 0.05)
@@ -258,6 +262,7 @@ async def test_a_unit_whose_watcher_ends_goes_on(with_systemd: Path, monkeypatch
         await daemons.stop("job")
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("how", ["refuses", "hangs"])
 async def test_a_host_whose_systemd_takes_no_unit_has_the_daemon_in_the_drivers_container(
     with_systemd: Path, how: str, monkeypatch: pytest.MonkeyPatch
@@ -271,6 +276,7 @@ async def test_a_host_whose_systemd_takes_no_unit_has_the_daemon_in_the_drivers_
     await daemons.stop("job")
 
 
+@pytest.mark.external
 async def test_containers_may_write_what_selinux_keeps_from_them_elsewhere(root: Path) -> None:
     pipes = root / "mps/job/pipe"
     pipes.mkdir(parents=True)
@@ -284,6 +290,7 @@ async def test_containers_may_write_what_selinux_keeps_from_them_elsewhere(root:
     await mps.stop()
 
 
+@pytest.mark.external
 async def test_memory_of_an_earlier_release_grows(tmp_path: Path, root: Path) -> None:
     with small_disk.mounted(tmp_path / "allowed"):
         pass

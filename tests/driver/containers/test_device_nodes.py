@@ -47,6 +47,7 @@ async def test_nodes_that_a_boot_left_out_are_made_before_the_first_prepare(make
         assert (node.root / "modprobe.log").read_text().splitlines() == ["-c 255 -c 3", "-u -c 0"], "once"
 
 
+@pytest.mark.external
 async def test_nodes_with_the_number_of_an_earlier_module_are_made_anew(make_node: Any) -> None:
     """An upgrade without a reboot gives `nvidia-uvm` another major number; CUDA fails with the old one (error 999)."""
     node = make_node()
@@ -133,6 +134,7 @@ def test_channels_are_left_to_the_compute_domain_driver_if_it_is_there(tmp_path:
     assert not gives() and gives(imex_channel="always")
 
 
+@pytest.mark.external
 async def test_nodes_keep_their_group_for_programs_that_do_not_run_as_root(make_node: Any) -> None:
     """Ubuntu has render nodes and /dev/kfd for a group alone; without it the container's node would be root's."""
     node = make_node()

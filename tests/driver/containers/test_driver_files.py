@@ -100,6 +100,7 @@ int main(int count, char **names) {
 """
 
 
+@pytest.mark.external
 def test_a_program_in_a_container_loads_the_libraries_without_a_loader_cache(
     hosts: layouts.Build, tmp_path: Path
 ) -> None:

@@ -13,6 +13,8 @@ from dra_driver.claims import container_edits
 from dra_driver.containers import host_files, namespace_nodes
 from tests.driver import objects
 
+pytestmark = pytest.mark.external
+
 
 def numbers(path: Path) -> tuple[int, int]:
     status = path.stat()

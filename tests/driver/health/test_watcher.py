@@ -145,6 +145,7 @@ async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     assert (tmp_path / "faults.corrupt").exists()
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("how", ["full", "read-only"])
 async def test_a_disk_that_takes_nothing_costs_no_taint_and_is_made_up_for(tmp_path: Path, how: str) -> None:
     """A fault that an event shows and one that a poll shows, at the start and while it runs; then the disk takes files again."""

@@ -30,7 +30,8 @@ from tests.testbed import build
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import prometheus
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # the first of them compiles Prometheus
+# The first of them compiles Prometheus.
+pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 RULES = Path(__file__).parents[3] / "deploy/driver/alerts.yaml"
 NAME = "node-a"

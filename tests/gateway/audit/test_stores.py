@@ -12,6 +12,8 @@ from tests.patience import patient, until
 
 from . import s3_servers
 
+pytestmark = pytest.mark.external
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):

@@ -24,6 +24,7 @@ def test_dashboard_and_alerts_use_metrics_that_exist():
     assert used and used <= {f"{name}_total" if kind == "Counter" else name for kind, name in metrics}
 
 
+@pytest.mark.external
 @pytest.mark.slow
 @pytest.mark.timeout(1200)  # the first test with Prometheus compiles it
 def test_budgets_and_the_first_request_outside_its_hint_raise_alerts(tmp_path):

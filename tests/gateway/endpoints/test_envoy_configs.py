@@ -28,7 +28,7 @@ from tests.testbed import build
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import envoy
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.external, pytest.mark.slow]
 
 POOL = "ml/chat"
 HOSTS = {"research": "127.0.0.11", "sales": "127.0.0.12"}

@@ -23,6 +23,8 @@ from tests.gateway.principals.setups import GATEWAY, PLANNER, TRUST, Pods
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import envoy
 
+pytestmark = pytest.mark.external
+
 TYPES = "type.googleapis.com/envoy.extensions"
 FORGED = "spiffe://example.org/ns/agents/sa/writer"
 

@@ -15,7 +15,8 @@ from tests.testbed import build
 from tests.testbed.machine import process
 from tests.testbed.parts import prometheus
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # the first of them compiles Prometheus
+# The first of them compiles Prometheus.
+pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 GPU, POOL = '{Hostname="n",gpu="0",namespace="ml",pod="p"}', '{pool="ml/chat",tenant="research"}'
 

@@ -22,7 +22,8 @@ from tests.testbed.machine import ports, process
 from tests.testbed.parts import prometheus
 from tests.web import given
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # the first of them compiles Prometheus
+# The first of them compiles Prometheus.
+pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 RULES = Path(__file__).parents[3] / "deploy/scheduler/alerts.yaml"
 CHART = Path(__file__).parents[3] / "deploy/chart/files"

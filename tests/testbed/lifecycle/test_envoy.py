@@ -14,7 +14,7 @@ import pytest
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import envoy
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.external, pytest.mark.slow]
 
 TYPES = "type.googleapis.com/envoy.extensions.filters"
 

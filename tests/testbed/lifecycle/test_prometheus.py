@@ -15,7 +15,8 @@ from tests.testbed import build
 from tests.testbed.machine import process
 from tests.testbed.parts import prometheus
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]  # the first of them compiles the server
+# The first of them compiles the server.
+pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 DEADLINE_S = patient(10)
 
