@@ -51,6 +51,21 @@ def test_imports_keep_their_names():
     assert len(renamed) < 10, renamed
 
 
+def imported_test_code(node: ast.AST) -> list[str]:
+    """Return the test modules that a statement imports, and the helpers that it takes from one."""
+    if isinstance(node, ast.Import):
+        return [name.name for name in node.names if re.match(r"tests\..*\btest_", name.name)]
+    if not isinstance(node, ast.ImportFrom) or not (node.level or (node.module or "").startswith("tests")):
+        return []
+    from_test_module = (node.module or "").rpartition(".")[2].startswith("test_")
+    return [name.name for name in node.names if name.name.startswith("test_") != from_test_module]
+
+
+def test_no_module_imports_a_test_module():
+    """Shared code is in tests/support or beside the tests. Only whole tests are imported, to run with other fixtures."""
+    assert [f"{place}:{node.lineno}: {name}" for place, node in nodes() for name in imported_test_code(node)] == []
+
+
 def parameters(function: ast.arguments) -> list[ast.arg]:
     every = function.posonlyargs + function.args + function.kwonlyargs
     return [each for each in every if each.arg not in ("self", "cls")]

@@ -73,10 +73,7 @@ def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyP
         future.add_done_callback(lambda _: setattr(clock, "requests", clock.requests - 1))
         return future
 
-    plain = control_loop.ControlLoop
-
-    def control(*args: Any, **options: Any) -> control_loop.ControlLoop:
-        return plain(*args, clock=clock.monotonic, **options)
+    timed = functools.partialmethod(control_loop.ControlLoop.__init__, clock=clock.monotonic)
 
     with monkeypatch.context() as patched:
         patched.setattr(loop, "time", clock.monotonic)
@@ -84,7 +81,7 @@ def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyP
         patched.setattr(time, "monotonic", clock.monotonic)
         patched.setattr(time, "time", clock.time)
         patched.setattr(client.Client, "request", request)
-        patched.setattr(control_loop, "ControlLoop", control)
+        patched.setattr(control_loop.ControlLoop, "__init__", timed)
         yield
 
 
