@@ -148,7 +148,7 @@ def command_lines() -> Iterator[tuple[int, str]]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what needs a cluster, so that `make test-fast` leaves it out, and keep the tests of one cluster on one worker."""
+    """Mark what needs a cluster, so that `make test` leaves it out, and keep the tests of one cluster on one worker."""
     for item in items:
         requested = getattr(item, "fixturenames", ())
         used = [name for name in CLUSTERS if name in requested]

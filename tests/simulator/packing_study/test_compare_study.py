@@ -41,6 +41,7 @@ def test_study_runs_every_policy_on_every_workload_and_seed(folder: Path) -> Non
     assert made.at("tiny", "muster", 130) == again.at("tiny", "muster", 130)
 
 
+@pytest.mark.slow
 def test_a_policy_saves_nothing_against_itself(folder: Path) -> None:
     made = studies.study(folder, [policies.load("fgd")], range(42, 46))
     share, interval = studies.cut(made, "fgd", "fgd", 130, "tiny")

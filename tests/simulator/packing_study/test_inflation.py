@@ -179,6 +179,7 @@ def test_a_run_adds_up(name: str) -> None:
     assert (int(run.fragmentation[-1]), run.fragmentation_scale) == (int(rest.sum()), measure.total)
 
 
+@pytest.mark.slow
 def test_policies_see_the_same_pods_in_the_same_order() -> None:
     work = work_of((SHARE, 12), (ONE, 9), (TWO, 2))
     fgd, other = (inflation.experiment(racks([8, 4]), work, policies.load(n)).run(3) for n in ("fgd", "best-fit"))
@@ -191,6 +192,7 @@ pods = strategies.lists(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed")
 @pytest.mark.parametrize("rule", states.RULES)
 @settings(max_examples=20)
