@@ -9,6 +9,7 @@ from scheduler.gang import decision_machine
 from scheduler.lifecycle import context, tracked_gangs
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import reasons
+from scheduler.record import journals
 
 
 class LoopView(Protocol):
@@ -17,7 +18,6 @@ class LoopView(Protocol):
     known: world.World
     view: gang_views.GangView
     leads: bool
-    clock: Callable[[], float]
     tracked: dict[str, tracked_gangs.TrackedGang]
     expected: dict[str, start_times.Expected]
 
@@ -29,6 +29,12 @@ class LoopView(Protocol):
 
     @property
     def machine(self) -> decision_machine.Machine: ...
+
+    @property
+    def journal(self) -> journals.Journal | decision_machine.Machine: ...
+
+    @property
+    def clock(self) -> Callable[[], float]: ...
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]: ...
 

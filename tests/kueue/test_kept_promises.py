@@ -272,8 +272,8 @@ async def test_a_gang_that_lacks_pods_says_that_devices_are_kept(home: live.Clus
     owner = await kept(home, 2)
     await come(home, owner, 1)
     gang = shell(home).tracked["default/job-ring"]
-    await until(lambda: gang.incomplete_since)
-    gang.incomplete_since -= live.LONG_S
+    await until(lambda: getattr(gang.phase, "incomplete_since", None))
+    gang.phase.incomplete_since -= live.LONG_S
     await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), {"metadata": {"labels": {"seen": "again"}}})
     said = await home.until(status(home, "job-ring", "waiting for 1 of 2 pods"))
     assert "devices are kept" in said["message"]

@@ -10,10 +10,9 @@ import msgspec
 import structlog
 
 from scheduler.common.http import extender_messages
-from scheduler.explain import explain_gangs
+from scheduler.explain import explain_gangs, loop_views
 from scheduler.explain.console import console_types, fleet_maps, gang_capacity, node_devices, overviews
 from scheduler.record import gang_records, journals
-from scheduler.service.loop import control_loop
 from scheduler.service.replica import memory_uses
 from scheduler.web import explain_routes
 
@@ -112,7 +111,7 @@ class Console:
             self._overviews[key] = now, overviews.overview(explainer, most, self._recorded)
         return self._overviews[key][1]
 
-    def _read_log(self, loop: control_loop.ControlLoop) -> None:
+    def _read_log(self, loop: loop_views.LoopView) -> None:
         """Look once, beside the loop, which gangs ended under earlier leaders."""
         if self._reading is None and isinstance(loop.journal, journals.Journal):
             self._reading = asyncio.create_task(self._read(loop.journal.folder), name="decision log")

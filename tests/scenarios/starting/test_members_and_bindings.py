@@ -477,7 +477,7 @@ async def test_released_pods_are_placed_elsewhere_when_others_have_their_node(ho
     await home.create(await owned(home, "w-a"))
 
     async def pinned() -> str:
-        placement = [gang.plan for gang in loop.tracked.values() if gang.released_at is not None and gang.plan]
+        placement = [gang.plan for gang in loop.tracked.values() if gang.binding is not None and gang.plan]
         return placement[0].pods[0].node if placement else ""
 
     assert home.scheduler and home.scheduler.loop
