@@ -18,10 +18,12 @@ WHOLE = devices.WHOLE_GPU_MILLI
 
 def gpu_milli(gang: gangs.Gang) -> int:
     """Return what a gang counts against its quota: of alternatives the largest, and MIG partitions as parts of GPUs."""
-    return sum(_milli(role) for role in gang.roles)
+    return sum(map(_milli, gang.roles))
 
 
 def _milli(role: gangs.Role) -> int:
+    if not role.request.alternatives:  # the usual case, asked for every waiting gang in every pass
+        return _of(role.count, role.request)
     return max(_of(role.count, pod) for pod in (role.request, *role.request.alternatives))
 
 
@@ -57,7 +59,7 @@ class Ledger:
 
     def least(self, gang: gangs.Gang) -> int:
         """Return the GPU milli without which a gang can't start: those of its minimum."""
-        elastic = gang.minimum < gang.size
+        elastic = 0 < gang.min_member < gang.size
         return self.need(gangs.first(gang, sum(refusals.smallest(gang))) if elastic else gang)
 
     def charge(self, gang: gangs.Gang, sign: int) -> None:
