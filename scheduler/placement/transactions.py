@@ -14,10 +14,12 @@ class Plan:
 
     Examples
     --------
-    >>> plan = Plan(snapshot)                       # doctest: +SKIP
-    >>> mark = plan.checkpoint()                    # doctest: +SKIP
-    >>> plan.take(grant)                            # doctest: +SKIP
-    >>> plan.rollback(mark)                         # doctest: +SKIP
+    ::
+
+        plan = Plan(snapshot)
+        mark = plan.checkpoint()
+        plan.take(grant)
+        plan.rollback(mark)
     """
 
     snapshot: snapshots.Snapshot

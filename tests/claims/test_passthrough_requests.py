@@ -17,8 +17,6 @@ from tests.support.cluster_nodes import SLICES, nodes
 from tests.support.nvidia_devices import DRIVER, whole
 from tests.support.statuses import notes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 OWN = f"device.attributes['{DRIVER}']"
 BUSES = ("0000:1a:00.0", "0000:2a:00.0")
 OWNED = {"key": names.OWNED, "effect": "NoSchedule"}

@@ -77,7 +77,6 @@ async def test_a_partition_of_another_profile_gets_the_slices_of_a_tainted_one(t
         assert (await home.claims()).keys() == {"a", "again"}
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("broken", [None, 0, 9])
 async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path: Path, broken: int | None) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:

@@ -20,8 +20,6 @@ from tests.support.cluster_pods import bare, settled
 from tests.support.statuses import event_counts, refused
 from tests.support.tolerations import TOLERATION, TOLERATIONS
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 NVIDIA = "gpu.nvidia.com"
 RULES = paths.of(paths.RESOURCE, "devicetaintrules")
 

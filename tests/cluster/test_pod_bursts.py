@@ -17,8 +17,6 @@ from scheduler.objects import pods
 from scheduler.web import server
 from tests.support import cluster_pods, live
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 PATH = "/api/v1/namespaces/default/pods"
 PODS = mirror.Kind("pods", ("/api/v1/pods",), lambda item: item["version"], can_wait=pods.can_wait)
 

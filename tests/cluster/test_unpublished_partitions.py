@@ -13,8 +13,6 @@ from tests.support.cluster_nodes import SLICES, nodes
 from tests.support.nvidia_devices import DRIVER, whole
 from tests.support.statuses import notes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 PROFILES = {"1g.10gb": (19, 1), "2g.20gb": (14, 2)}
 
 

@@ -12,8 +12,6 @@ from tests.support.cluster_nodes import HOSTNAME, ZONE, label, nodes
 from tests.support.fake_kueue import admit, job, shell, state, workload_path
 from tests.support.volumes import local_disks, storage, with_disk
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 home = fake_kueue.home
 
 

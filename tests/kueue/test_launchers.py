@@ -11,8 +11,6 @@ from scheduler.model import names
 from tests.support import fake_kueue, live
 from tests.support.fake_kueue import admit, shell, state, template, training_job, workload_path
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 home = fake_kueue.home
 
 WORKERS = ("worker-0", "worker-1", "worker-2")

@@ -161,9 +161,7 @@ async def test_the_next_leader_says_in_the_check_that_an_evicted_gang_has_no_dev
 
 
 @pytest.mark.parametrize("end", ["smaller", "finished", "deleted"])
-async def test_a_job_that_is_not_to_grow_any_more_lacks_nothing(
-    virtual_time: None, home: live.Cluster, end: str
-) -> None:
+async def test_a_job_that_is_not_to_grow_any_more_lacks_nothing(home: live.Cluster, end: str) -> None:
     """The Job was scaled up and down again before Kueue asked about the larger Workload."""
     await home.start()
     await runs(home, "minor", 2)
@@ -234,7 +232,7 @@ async def test_the_room_of_a_victim_is_kept_at_once_from_less_important_gangs(
 @pytest.mark.parametrize("then", ["another pod", "smaller workload"])
 @pytest.mark.parametrize("mode", ["Indexed", "NonIndexed"])
 async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_without_the_rest(
-    virtual_time: None, home: live.Cluster, mode: str, then: str
+    home: live.Cluster, mode: str, then: str
 ) -> None:
     """The pods name its first Workload, which has finished. The second has quota for three pods, and the third none."""
     await home.start()
@@ -276,7 +274,7 @@ async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_with
 @pytest.mark.parametrize(("phase", "after_s"), [("Succeeded", 0), ("Failed", 20)])
 @pytest.mark.parametrize("size", [4, 6])
 async def test_the_check_of_a_job_that_could_not_grow_is_answered_when_no_pod_runs_any_more(
-    virtual_time: None, check_time: None, home: live.Cluster, size: int, phase: str, after_s: float
+    check_time: None, home: live.Cluster, size: int, phase: str, after_s: float
 ) -> None:
     """Kueue lets the new pods in as soon as the larger Workload has quota, so they are there before the answer."""
     await home.start()

@@ -216,7 +216,6 @@ async def test_a_list_of_choices_needs_a_node_with_one_of_them(home: live.Cluste
     assert await pinned(home, "w") == node
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("key", [RACK, other_drivers.SWITCH], ids=["a level", "another label"])
 @pytest.mark.parametrize("replicas", [True, False], ids=["replicas that come one by one", "pods that wait"])
 async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
@@ -246,7 +245,6 @@ async def test_the_first_pod_of_a_shared_claim_goes_where_the_others_have_room(
         assert {await pinned(home, f"w-{i}") for i in range(3)} == {second, third}
 
 
-@pytest.mark.usefixtures("virtual_time")
 async def test_the_first_pod_of_a_shared_claim_searches_no_nodes_that_have_no_more_room(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -79,7 +79,6 @@ async def test_the_volumes_of_one_pod_have_to_fit_together(home: live.Cluster, m
     assert await home.bound("w") == {"w": names[1]}
 
 
-@pytest.mark.usefixtures("virtual_time")
 async def test_storage_is_counted_where_only_one_role_needs_it(home: live.Cluster) -> None:
     names = await nodes(home)
     await driver(home, True)

@@ -65,7 +65,6 @@ async def test_two_claims_of_a_pod_do_not_take_the_same_disk(home: live.Cluster)
     assert await home.bound("w") == {"w": (await nodes(home))[1]}
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_replicas_that_share_a_claim_take_one_disk(home: live.Cluster, at_once: bool) -> None:
     for host in ("host-0", "host-1"):
@@ -83,7 +82,6 @@ async def test_replicas_that_share_a_claim_take_one_disk(home: live.Cluster, at_
         assert "lack disks" not in " ".join(await notes(home, name))
 
 
-@pytest.mark.usefixtures("virtual_time")
 async def test_disks_are_counted_where_only_one_role_needs_them(home: live.Cluster) -> None:
     await disk(home, "a", "host-0")
     await disk(home, "b", "host-1")

@@ -14,8 +14,6 @@ from tests.support import live
 from tests.support.affinities import PREFERRED
 from tests.support.cluster_nodes import label, nodes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 Item = dict[str, Any]
 
 APART = {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 1, "podAffinityTerm": term(HOST, "web")}]}}}

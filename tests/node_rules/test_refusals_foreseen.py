@@ -13,8 +13,6 @@ from tests.support.cluster_nodes import HOSTNAME, SPECIAL, ZONE, label, nodes
 from tests.support.statuses import notes
 from tests.support.volumes import MODES, SIZE, local_disks, storage, with_disk
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:

@@ -13,8 +13,6 @@ from scheduler.objects import pods
 from tests.support import fake_kueue, live
 from tests.support.cluster_nodes import nodes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 home = fake_kueue.home
 
 RUNTIMES = paths.of("node.k8s.io/v1", "runtimeclasses")

@@ -10,8 +10,6 @@ from tests.support import live
 from tests.support.cluster_nodes import SLICES, nodes
 from tests.support.statuses import notes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 KEY = "example.com/repair"
 ANY_EFFECT = {"key": KEY, "operator": "Exists"}
 FOR_GOOD = ANY_EFFECT | {"effect": "NoExecute"}

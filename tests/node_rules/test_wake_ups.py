@@ -57,7 +57,6 @@ async def test_a_pod_has_no_node_before_the_claim_of_its_ephemeral_volume_is_mad
     assert await home.bound("w") == {"w": node}
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("owners", [0, 1])
 async def test_a_pod_has_no_node_while_the_claim_of_its_ephemeral_volume_is_not_its_own(
     home: live.Cluster, owners: int
@@ -80,7 +79,6 @@ async def test_a_pod_has_no_node_while_the_claim_of_its_ephemeral_volume_is_not_
     assert await home.bound("w") == {"w": node}
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("key", ["special", "node.kubernetes.io/unschedulable"])
 async def test_a_pod_gets_a_toleration(home: live.Cluster, key: str) -> None:
     taints = [{"key": key, "effect": "NoSchedule"}]

@@ -28,7 +28,7 @@ from tests.bench.queues import waits
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed"),
-    pytest.mark.timeout(1800),  # `make test` lets other stages go first
+    pytest.mark.timeout(1800),  # its stage runs at low priority
 ]
 
 COLUMNS = [

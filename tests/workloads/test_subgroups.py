@@ -16,8 +16,6 @@ from tests.support import fake_kueue, live
 from tests.support.cluster_nodes import change
 from tests.support.owner_objects import KEY, POOL, created, member, pooled
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 
 def subgroup(index: int, size: int, each: int) -> int:
     """Return the subgroup of a pod, as the set's webhook counts."""

@@ -14,8 +14,6 @@ from tests.scenarios.agreement import cases, verdicts
 from tests.scenarios.agreement.cases import HOST, POOL, RACK, Case, own_disk, template, term, with_term
 from tests.support import live
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 SEEDS = range(*map(int, os.environ.get("MUSTER_AGREEMENT_SEEDS", "0:18").split(":")))
 
 

@@ -16,8 +16,6 @@ from tests.support import fake_kueue, live
 from tests.support.owner_objects import created, define_sets, member
 from tests.support.statuses import status
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 PODS = paths.of("v1", "pods", "default")
 
 

@@ -2,8 +2,6 @@
 
 from pathlib import Path
 
-import pytest
-
 from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.workloads.operators import jobsets
@@ -12,8 +10,6 @@ from tests.patience import until
 from tests.support import fake_kueue, live
 from tests.support.owner_objects import jobset_member, replicated
 from tests.support.statuses import events_with_reason
-
-pytestmark = pytest.mark.usefixtures("virtual_time")
 
 POOL = "example.com/pool"
 JOBSETS = paths.of(jobsets.API, "jobsets", "default")

@@ -15,8 +15,6 @@ from scheduler.workloads.operators import batch_pod_groups
 from tests.support import live
 from tests.support.custom_resources import SIGS, install
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 GROUPS, JOBS = paths.of(SIGS, "podgroups", "default"), paths.of("batch/v1", "jobs", "default")
 OPERATED, PODS = paths.of("kubeflow.org/v1", "pytorchjobs", "default"), paths.of("v1", "pods", "default")
 COLLECTIONS = {"PodGroup": GROUPS, "Job": JOBS, "PyTorchJob": OPERATED}

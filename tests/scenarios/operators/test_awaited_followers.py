@@ -16,8 +16,6 @@ from tests.support.cluster_nodes import nodes
 from tests.support.owner_objects import created, define_sets, member
 from tests.support.statuses import notes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:

@@ -53,9 +53,7 @@ async def test_a_pod_beyond_the_size_of_its_owner_is_told_why_it_keeps_its_gate(
 
 
 @pytest.mark.parametrize("deleted", ["twin", "first"])
-async def test_a_second_pod_of_an_index_takes_nothing_from_the_one_that_runs(
-    virtual_time: None, home: live.Cluster, deleted: str
-) -> None:
+async def test_a_second_pod_of_an_index_takes_nothing_from_the_one_that_runs(home: live.Cluster, deleted: str) -> None:
     """The Job controller makes such a pod when its cache is behind, and then deletes the one without a node."""
     owner = await job(home, 1)
     await home.start()

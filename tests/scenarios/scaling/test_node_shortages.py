@@ -14,8 +14,6 @@ from scheduler.writer import pod_writer
 from tests.support import live
 from tests.testbed.fleet import nodes, presets
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 QUOTAS = """
 apiVersion: muster.dev/v1alpha1
 kind: Quotas

@@ -25,7 +25,6 @@ from tests.testbed.embedded import controllers
 
 __all__ = ["home"]  # fixtures
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
 
 BROKEN = "ops.example/broken"
 

@@ -23,8 +23,6 @@ from tests.support import clocks, live
 from tests.support.cluster_pods import owned
 from tests.support.fleets import MUSTER, told
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 PODS = "/api/v1/namespaces/default/pods"
 
 

@@ -13,8 +13,6 @@ from tests.support.cluster_nodes import SLICES, ZONE, nodes
 from tests.support.statuses import notes
 from tests.support.volumes import disks, storage
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 EXAMPLE = Path(__file__).parents[3] / "deploy/driver/examples/gpu-and-nic.yaml"
 
 

@@ -36,7 +36,6 @@ async def zonal_volume(home: live.Cluster, zone: str) -> None:
     await home.api.create(path, storage("PersistentVolumeClaim", "v", spec=claim))
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("trouble", ["tainted", "full"])
 @pytest.mark.parametrize("zone", ["east", "west"])
 async def test_a_spread_is_blamed_only_where_it_closes_the_zone_of_the_volume(

@@ -55,7 +55,6 @@ def ruled(name: str, kind: str, label: str, claim: str = "one", gang: str = "") 
     return pod
 
 
-@pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("label", ["topology.kubernetes.io/hostname", levels.HOSTNAME, "topology.kubernetes.io/zone"])
 async def test_an_anti_affinity_over_a_label_of_no_node_is_named(tmp_path: Path, label: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
@@ -67,7 +66,6 @@ async def test_an_anti_affinity_over_a_label_of_no_node_is_named(tmp_path: Path,
         assert warned is (label == "topology.kubernetes.io/hostname")
 
 
-@pytest.mark.usefixtures("virtual_time")
 async def test_lone_pods_that_outgrow_the_node_of_their_first_hear_of_gangs(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await home.start()

@@ -10,8 +10,6 @@ from tests.support import live
 from tests.support.cluster_nodes import nodes
 from tests.support.statuses import notes
 
-pytestmark = pytest.mark.usefixtures("virtual_time")
-
 
 @pytest.mark.parametrize("key", [levels.HOSTNAME, "example.com/shelf"])
 @pytest.mark.parametrize(("claim", "is_reason"), [("four", True), ("eight", False)])

@@ -1,4 +1,4 @@
-"""Which tests `make test-fast` leaves out."""
+"""Which tests `make test` leaves out."""
 
 import types
 
