@@ -48,9 +48,9 @@ async def asked(what: str, request: Awaitable[Any], limit_s: float | None = None
     try:
         async with asyncio.timeout(limit_s):
             return await request
+    except errors.NotFound as error:
+        raise allocated_claims.ClaimError(f"{what}: the API server has no such object") from error
     except errors.ApiError as error:
-        if error.missing:
-            raise allocated_claims.ClaimError(f"{what}: the API server has no such object") from error
         raise claim_owner.UnreachableError(f"{what}: {error}") from error
     except TimeoutError as error:
         raise claim_owner.UnreachableError(f"{what}: the API server did not answer within {limit_s:.0f} s") from error

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import uuid
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -83,12 +84,9 @@ class ClaimMaker:
 
     async def remove(self, claim: plugin_clients.Reference) -> None:
         """Take a claim away, as after the end of its pod."""
-        try:
+        with contextlib.suppress(errors.NotFound):
             await self._replace_status(claim.name, {})
             await self.api.delete(self._path(claim.name))
-        except errors.ApiError as error:
-            if not error.missing:
-                raise
 
     async def end(self) -> None:
         """Take everything away."""
@@ -108,8 +106,8 @@ class ClaimMaker:
             try:
                 await self.api.replace(f"{path}/status", there | {"status": status})
                 return
-            except errors.ApiError as error:
-                if not error.conflict or not left:
+            except errors.Conflict:
+                if not left:
                     raise
 
     def _path(self, name: str = "") -> str:

@@ -225,11 +225,7 @@ class Publisher:
 
     async def _delete(self, item: Mapping[str, Any]) -> None:
         metadata = item["metadata"]
-        try:
-            await self.api.delete(_path(item), metadata["uid"], metadata["resourceVersion"])
-        except errors.ApiError as error:
-            if not error.missing:
-                raise
+        await errors.ignore_not_found(self.api.delete(_path(item), metadata["uid"], metadata["resourceVersion"]))
         self.stats.deletes += 1
 
     @property

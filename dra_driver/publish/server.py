@@ -67,12 +67,10 @@ async def owner(api: client.Client, node_name: str) -> dict[str, Any]:
     """Return the owner of new slices. A node that was made anew has another UID, and slices of a dead owner are deleted."""
     try:
         node = await api.get(paths.of("v1", "nodes", name=node_name))
-    except errors.ApiError as error:
-        if error.missing:
-            raise ServerError(
-                f"node {node_name} is not known to the API server; is --node-name what the kubelet calls it?"
-            ) from error
-        raise
+    except errors.NotFound as error:
+        raise ServerError(
+            f"node {node_name} is not known to the API server; is --node-name what the kubelet calls it?"
+        ) from error
     uid = node["metadata"]["uid"]
     return {"apiVersion": "v1", "kind": "Node", "name": node_name, "uid": uid, "controller": True}
 

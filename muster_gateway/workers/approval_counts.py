@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import aiohttp
 import structlog
 
 from muster_gateway.policies.approval_uses import Use
@@ -53,7 +53,7 @@ class ApprovalCounts:
                 await client.Client.connect(Path(self.kubeconfig) if self.kubeconfig else None) as api,
             ):
                 use = await count(api, self.namespace, ticket, answer)
-        except (errors.ApiError, aiohttp.ClientError, OSError, ValueError) as error:  # TimeoutError is an OSError
+        except (*errors.FAILED, ValueError) as error:
             log.warning("a use can't be counted", ticket=ticket, problem=str(error) or type(error).__name__)
         finally:
             taken(use)
@@ -70,19 +70,13 @@ async def count(api: client.Client, namespace: str, ticket: str, answer: Answer)
     while True:
         try:
             item = await api.get(path)
-        except errors.ApiError as error:
-            if error.missing:
-                return "used up"
-            raise
+        except errors.NotFound:
+            return "used up"
         known = approval_objects.is_answered(item) and Answer(**approval_objects.answer(item)) == answer
         done = int((item["metadata"].get("annotations") or {}).get(USES, "0"))
         if not known or done >= answer.uses:
             return "used up"
         changed = {"resourceVersion": item["metadata"]["resourceVersion"], "annotations": {USES: str(done + 1)}}
-        try:
+        with contextlib.suppress(errors.Conflict):  # another request was quicker
             await api.patch(path, {"metadata": changed})
-        except errors.ApiError as error:
-            if not error.conflict:  # another request was quicker
-                raise
-        else:
             return "taken"

@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import aiohttp
 import orjson
 import structlog
 
@@ -215,7 +214,7 @@ class _Objects:
                 await self.answers.update(self.items, time.time())
                 await self._take_tickets()
                 await self._remove_old(time.time())
-            except (errors.ApiError, aiohttp.ClientError, OSError) as error:  # TimeoutError is an OSError
+            except errors.FAILED as error:
                 log.warning("approvals wait", problem=str(error) or type(error).__name__)
                 await asyncio.sleep(PAUSE_S)
 
@@ -260,9 +259,7 @@ class _Objects:
         try:
             # An answer that has just come makes a new version, and stays.
             await self.api.delete(self.path(metadata["name"]), metadata["uid"], metadata["resourceVersion"])
-        except errors.ApiError as error:
-            if not error.missing and not error.conflict:
-                raise
+        except (errors.NotFound, errors.Conflict):
             return
         self.items.pop(metadata["name"], None)
 

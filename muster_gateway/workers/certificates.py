@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Protocol
 
-import aiohttp
 import grpc
-import structlog
 
 from muster_gateway.config import Config
 from scheduler.common import admission_names
-from scheduler.common.apiserver import client, errors
+from scheduler.common.apiserver import client
 from scheduler.common.certificates import secrets
 from scheduler.common.http import tls
 
@@ -26,8 +23,6 @@ WEBHOOKS = (
     ("validatingwebhookconfigurations", admission_names.APPROVALS),
 )
 """What `muster-gateway policy manifests` registers."""
-
-log = structlog.get_logger()
 
 
 @contextlib.asynccontextmanager
@@ -44,20 +39,8 @@ async def supplied(config: Config, api: client.Client | None) -> AsyncIterator[C
     keeper = secrets.SecretCertificates(
         api, config.namespace, config.tls_secret, config.service, folder, webhooks=WEBHOOKS
     )
-    while True:
-        try:
-            await keeper.supply()
-            break
-        except (errors.ApiError, LookupError, TimeoutError, OSError, aiohttp.ClientError) as error:
-            log.warning("waiting for certificates", problem=str(error) or type(error).__name__)
-            await asyncio.sleep(RETRY_S)
-    keeping = asyncio.create_task(keeper.keep(), name="certificates")
-    try:
+    async with keeper.renewing(RETRY_S):
         yield config.model_copy(update={"tls_certificate": str(folder / "tls.crt"), "tls_key": str(folder / "tls.key")})
-    finally:
-        keeping.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await keeping
 
 
 class Named(Protocol):

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import aiohttp
 import orjson
 
 from scheduler.common.apiserver import access, client, credentials, errors, paths
@@ -182,7 +181,7 @@ class Scheduler:
             answer = orjson.loads(said)
         except errors.ApiError as error:
             raise self._explained(error) from error
-        except (TimeoutError, OSError, aiohttp.ClientError) as error:
+        except errors.UNANSWERED as error:
             text = str(error) or f"no answer within {self.api.timeout_s:.0f} s"
             raise Unreachable(f"{self._place()} can't be reached: {text}; {self._remedy()}") from error
         except orjson.JSONDecodeError as error:
@@ -219,7 +218,7 @@ class Scheduler:
                     with contextlib.suppress(errors.ApiError):
                         return await _new_token(api, namespace(self.where))
                     raise
-        except (errors.ApiError, access.KubeconfigError, TimeoutError, OSError, aiohttp.ClientError) as error:
+        except (*errors.FAILED, access.KubeconfigError) as error:
             right = f"the right to create tokens of the service account {READER} (docs/kubectl.md)"
             raise Unreachable(f"{self._place()} answers readers only: {error}; ask for {right}") from error
 

@@ -15,6 +15,7 @@ import click
 
 from scheduler.common.apiserver import client
 from scheduler.installation import connections, manifests, removal
+from scheduler.installation.findings import Finding
 
 MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
 SUCCESSION_S = 20.0
@@ -60,9 +61,9 @@ def _asked(kubeconfig: str, question: Callable[[client.Client], Coroutine[Any, A
 @click.option("--json", "as_json", is_flag=True, help="Print JSON for programs.")
 def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificates: Path | None, as_json: bool) -> None:
     """Say whether Muster's parts reach each other, and who serves which node; ends with 1 if something is broken."""
-    findings: list[connections.Finding] = []
+    findings: list[Finding] = []
 
-    def report(finding: connections.Finding) -> None:
+    def report(finding: Finding) -> None:
         findings.append(finding)
         if not as_json:
             remedy = f"; {finding.remedy}" if finding.remedy else ""

@@ -13,16 +13,13 @@ from pathlib import Path
 import aiohttp
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
-from scheduler.installation import device_protection, findings, node_findings, ownership_findings
+from scheduler.installation import device_protection, node_findings, ownership_findings
+from scheduler.installation.findings import Finding
 from scheduler.model import names, reasons
 
 LEASE_SILENCE_S = 30.0
 ANSWER_S = 10.0
 WEBHOOKS = paths.ADMISSION, "mutatingwebhookconfigurations"
-UNANSWERED = errors.ApiError, TimeoutError, OSError, aiohttp.ClientError
-
-Verdict = findings.Verdict
-Finding = findings.Finding
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +55,7 @@ async def reach(extender: Extender) -> Finding:
             if answer.status == 200:
                 return Finding("extender", "ok", "kube-scheduler can ask Muster")
             problem = f"HTTP {answer.status}"
-    except (TimeoutError, OSError, aiohttp.ClientError) as error:
+    except errors.UNANSWERED as error:
         problem = str(error) or type(error).__name__
     remedy = "see certificates.source in the chart's values, and whether pods reach the port `extender` of the Service"
     return Finding("extender", "fail", f"kube-scheduler gets no answer from {extender.url}: {problem}", remedy)
@@ -70,7 +67,7 @@ async def examine(installation: Installation, now: datetime.datetime) -> AsyncIt
     for subject, check in CHECKS:
         try:
             yield await check(installation, now)
-        except UNANSWERED as error:
+        except errors.FAILED as error:
             yield unanswered(subject, error, api)
     subject = "driver"
     try:
@@ -80,7 +77,7 @@ async def examine(installation: Installation, now: datetime.datetime) -> AsyncIt
         subject = "ownership"
         for finding in ownership_findings.of(nodes, await device_protection.read(api), await _managed(api)):
             yield finding
-    except UNANSWERED as error:
+    except errors.FAILED as error:
         yield unanswered(subject, error, api)
 
 
@@ -107,9 +104,7 @@ async def _lease(installation: Installation, now: datetime.datetime) -> Finding:
     remedy = f"kubectl -n {installation.namespace} logs deployment/{installation.service}"
     try:
         lease = (await installation.api.get(path)).get("spec") or {}
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
+    except errors.NotFound:
         return Finding("leader", "fail", "no replica has led yet", remedy)
     renewed = lease.get("renewTime")
     if not lease.get("holderIdentity") or not renewed:
@@ -123,9 +118,7 @@ async def _records(installation: Installation, _now: datetime.datetime) -> Findi
     """Look for the kind of Muster's records."""
     try:
         items, _ = await installation.api.projected(paths.of(names.API_VERSION, names.PLURAL), lambda _: True)
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
+    except errors.NotFound:
         return Finding("records", "fail", f"the server has no {names.PLURAL}", "apply deploy/scheduler/crd.yaml")
     return Finding("records", "ok", reasons.counted(len(items), "gang"))
 
@@ -134,9 +127,7 @@ async def _webhook(installation: Installation, _now: datetime.datetime) -> Findi
     """Look for what gates the pods, and whether the API server reaches it."""
     try:
         configuration = await installation.api.get(paths.of(*WEBHOOKS, name=installation.service))
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
+    except errors.NotFound:
         return Finding(
             "gate", "warn", "no webhook", "apply deploy/scheduler/webhook.yaml, unless the policy does its work"
         )

@@ -1,5 +1,6 @@
 """What keeps other allocators off Muster's devices, and which other schedulers the cluster has. Only reads."""
 
+import contextlib
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -65,12 +66,8 @@ async def read(api: client.Client) -> Protection:
 async def rules(api: client.Client) -> Rules:
     """Return the ownership rules, from the newest API version that has them."""
     for version in RULE_VERSIONS:
-        try:
+        with contextlib.suppress(errors.NotFound):
             selectors, _ = await api.projected(paths.of(version, "devicetaintrules"), _selector)
-        except errors.ApiError as error:
-            if not error.missing:
-                raise
-        else:
             return Rules(version, frozenset(selectors))
     return Rules()
 
@@ -89,9 +86,7 @@ async def _policy(api: client.Client) -> bool:
     try:
         await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicies", name=names.OWNED_POLICY))
         binding = await api.get(paths.of(paths.ADMISSION, "validatingadmissionpolicybindings", name=names.OWNED_POLICY))
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
+    except errors.NotFound:
         return False
     return binding["spec"].get("policyName") == names.OWNED_POLICY and "Deny" in (
         binding["spec"].get("validationActions") or ()

@@ -6,10 +6,9 @@ from dataclasses import dataclass
 from scheduler.common.apiserver import client, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.installation import findings, node_owners
+from scheduler.installation.findings import Finding
 from scheduler.model import claims, other_owners, reasons
 from scheduler.model.resource_slices import nvidia_reader
-
-Finding = findings.Finding
 
 DRIVER_PODS = "app.kubernetes.io/name=muster-dra-driver"
 

@@ -4,10 +4,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.installation import device_protection, findings, node_findings, node_owners
+from scheduler.installation.findings import Finding
 from scheduler.model import claims, names, reasons
 from scheduler.model.resource_slices import nvidia_reader
-
-Finding = findings.Finding
 
 MANUAL = node_findings.MANUAL
 

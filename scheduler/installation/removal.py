@@ -8,6 +8,7 @@ their node runs, since the kubelet asks it to take the devices back.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ from scheduler.installation import node_owners
 from scheduler.kueue import admission_check
 from scheduler.model import claims, names, reasons
 from scheduler.objects import kueue
+from scheduler.writer import pod_patch
 
 CHECK = "muster-placement"
 """The admission check that comes with Muster. Others that name it as their controller are the user's."""
@@ -86,9 +88,7 @@ async def _stop_scheduler(api: client.Client, namespace: str, name: str, report:
     """Scale the scheduler's Deployment to zero and wait for its pods. A scheduler that runs otherwise is its user's to stop."""
     try:
         await api.patch(paths.of("apps/v1", "deployments", namespace, name, "scale"), {"spec": {"replicas": 0}})
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
+    except errors.NotFound:
         return
     report(f"scaled deployment/{name} to 0")
     await _until_gone(api, namespace, name, report)
@@ -126,24 +126,15 @@ async def _until_gone(api: client.Client, namespace: str, name: str, report: Rep
 
 
 async def _delete(api: client.Client, path: str, report: Report) -> None:
-    try:
+    with contextlib.suppress(errors.NotFound):
         await api.delete(path)
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
-    else:
         report(f"deleted {path.rsplit('/', 2)[-2]}/{path.rsplit('/', 1)[-1]}")
 
 
 async def _listed(api: client.Client, path: str) -> list[dict[str, Any]]:
     """Return the objects of a kind, none where the server does not have it."""
-    try:
-        items, _ = await api.list(path)
-    except errors.ApiError as error:
-        if not error.missing:
-            raise
-        return []
-    return items
+    listed = await errors.ignore_not_found(api.list(path))
+    return listed[0] if listed else []
 
 
 async def _unbind(api: client.Client, report: Report) -> None:
@@ -195,17 +186,12 @@ async def _free_pods(api: client.Client, report: Report) -> None:
     """Take the gate off the pods that wait; kube-scheduler places them."""
     pods, _ = await api.list(paths.of("v1", "pods"), fieldSelector="spec.nodeName=")
     count = 0
-    for pod in pods:
-        gates = pod["spec"].get("schedulingGates") or []
-        if any(gate["name"] == names.GATE for gate in gates):
-            metadata = pod["metadata"]
-            change = {"spec": {"schedulingGates": [gate for gate in gates if gate["name"] != names.GATE]}}
-            try:
-                await api.patch(paths.of("v1", "pods", metadata["namespace"], metadata["name"]), change)
-                count += 1
-            except errors.ApiError as error:
-                if not error.missing:
-                    raise
+    for pod in filter(pod_patch.gated, pods):
+        pod_patch.ungate(pod)
+        path = paths.of("v1", "pods", pod["metadata"]["namespace"], pod["metadata"]["name"])
+        with contextlib.suppress(errors.NotFound):
+            await api.patch(path, {"spec": {"schedulingGates": pod["spec"]["schedulingGates"]}})
+            count += 1
     if count:
         report(f"let {count} waiting pods go")
 

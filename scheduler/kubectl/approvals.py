@@ -20,12 +20,9 @@ async def listed(api: client.Client, namespace: str) -> scheduler_client.Answer:
     """
     try:
         items, _ = await api.list(paths.of(names.API_VERSION, PLURAL, namespace))
-    except errors.ApiError as error:
-        if error.missing:
-            raise scheduler_client.Refused(
-                "the API server knows no Approvals: the gateway's part is not installed", True
-            ) from error
-        raise
+    except errors.NotFound as error:
+        problem = "the API server knows no Approvals: the gateway's part is not installed"
+        raise scheduler_client.Refused(problem, missing=True) from error
     items.sort(key=lambda item: str(item["metadata"]["creationTimestamp"]), reverse=True)
     return {"approvals": sorted(items, key=lambda item: bool(_state(item)))}
 
@@ -41,13 +38,9 @@ async def answered(api: client.Client, namespace: str, ticket: str, state: str, 
     path = paths.of(names.API_VERSION, PLURAL, namespace, ticket)
     try:
         item = await api.get(path)
-    except errors.ApiError as error:
-        if error.missing:
-            remedy = "list them with kubectl muster approvals"
-            raise scheduler_client.Refused(
-                f"approval {namespace}/{ticket}: there is no such ticket; {remedy}", True
-            ) from error
-        raise
+    except errors.NotFound as error:
+        problem = f"approval {namespace}/{ticket}: there is no such ticket; list them with kubectl muster approvals"
+        raise scheduler_client.Refused(problem, missing=True) from error
     if _state(item):
         raise scheduler_client.Refused(
             f"approval {namespace}/{ticket}: {item['status']['by']} has answered it: {_state(item)}"

@@ -15,7 +15,6 @@ from types import MappingProxyType
 from typing import Any, BinaryIO
 from urllib import parse
 
-import aiohttp
 import click
 import orjson
 import yaml
@@ -29,7 +28,7 @@ FAILED, UNREACHABLE, MISSING, NO_ROOM = 1, 3, 4, 5
 STARTS = {"now": 0, "later": 3, "never": 4}
 """Exit codes of ``whatif --replicas``."""
 
-UNANSWERED = (access.KubeconfigError, aiohttp.ClientError, TimeoutError, OSError)
+UNANSWERED = (access.KubeconfigError, *errors.UNANSWERED)
 
 MAX_MANIFEST = 1024 * 1024
 

@@ -9,14 +9,13 @@ import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-import aiohttp
 from aiohttp import web
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import errors
 from scheduler.web.console import files
 
-UNANSWERED = (scheduler_client.Unreachable, errors.ApiError, TimeoutError, OSError, aiohttp.ClientError)
+UNANSWERED = (scheduler_client.Unreachable, *errors.FAILED)
 
 
 @dataclass(slots=True, eq=False)

@@ -7,7 +7,7 @@ from pathlib import Path
 from urllib import parse
 
 from scheduler.common import scheduler_client
-from scheduler.installation import connections
+from scheduler.common.apiserver import errors
 from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
@@ -24,7 +24,7 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
     async with scheduler_client.api_server(where) as api:
         whole = health_checks.Examined(api, where.service.partition("/")[0], ask)
         absent, changes = False, None
-        with contextlib.suppress(*connections.UNANSWERED):  # the checks of an installation report it
+        with contextlib.suppress(*errors.FAILED):  # the checks of an installation report it
             absent = not where.server and await installation_preview.is_absent(api, whole.namespace)
         if absent:
             findings, changes = await installation_preview.preview(api, whole.namespace)

@@ -10,13 +10,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
 from scheduler.common import scheduler_client
-from scheduler.common.apiserver import client, paths, timestamps
+from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.installation import connections, findings
+from scheduler.installation.findings import Finding
 from scheduler.kubectl import views
 from scheduler.model import reasons
-
-Finding = connections.Finding
 
 OLDEST = (1, 34, 2)
 """Before this version of Kubernetes, pods could get devices that others had."""
@@ -42,7 +41,6 @@ REMEDIES = {
 STUCK_S = 600.0
 """A plan is written within seconds."""
 
-NAMED = findings.NAMED
 
 Ask = Callable[[str], Awaitable[scheduler_client.Answer]]
 
@@ -77,7 +75,7 @@ async def _tried(
             yield finding
     except (scheduler_client.Unreachable, scheduler_client.Refused) as problem:
         yield Finding(subject, "fail", str(problem), "see the findings above")
-    except connections.UNANSWERED as error:
+    except errors.FAILED as error:
         yield connections.unanswered(subject, error, examined.api)
 
 

@@ -14,10 +14,9 @@ from scheduler.installation import (
     node_owners,
     ownership_findings,
 )
+from scheduler.installation.findings import Finding
 from scheduler.kubectl import health_checks, tables
 from scheduler.model import claims, names, reasons
-
-Finding = findings.Finding
 
 LISTED = (
     ("v1", "nodes"),

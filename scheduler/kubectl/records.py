@@ -61,12 +61,9 @@ async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client
     """
     try:
         item: JsonObject = await api.get(paths.of("v1", "pods", namespace, name))
-    except errors.ApiError as error:
-        if error.missing:
-            raise scheduler_client.Refused(
-                f"pod {namespace}/{name}: there is no such pod; check the name and -n", True
-            ) from error
-        raise
+    except errors.NotFound as error:
+        problem = f"pod {namespace}/{name}: there is no such pod; check the name and -n"
+        raise scheduler_client.Refused(problem, missing=True) from error
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
     uid, spec, status = item["metadata"]["uid"], item["spec"], item.get("status") or {}
     placed = next((item for item in items for planned in _planned(item) if planned["uid"] == uid), None)

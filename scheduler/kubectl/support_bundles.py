@@ -13,12 +13,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-import aiohttp
 import orjson
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.installation import connections
+from scheduler.installation.findings import Finding
 from scheduler.kubectl import health_checks
 from scheduler.model import names
 
@@ -79,7 +79,7 @@ SECRETS = re.compile(
 )
 
 
-async def write(path: Path, examined: health_checks.Examined, findings: Iterable[connections.Finding]) -> list[str]:
+async def write(path: Path, examined: health_checks.Examined, findings: Iterable[Finding]) -> list[str]:
     """Write a bundle; return what it lacks, because this user may not read it or the scheduler does not answer."""
     missing: list[str] = []
     with tarfile.open(path, "w:gz") as archive:
@@ -95,7 +95,7 @@ async def _contents(examined: health_checks.Examined, missing: list[str]) -> Asy
     for name, (version, plural, is_own) in OBJECTS.items():
         try:
             items, _ = await api.list(paths.of(version, plural, examined.namespace if is_own else ""))
-        except (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError) as error:
+        except errors.FAILED as error:
             missing.append(f"{name}: {error}")
             continue
         yield f"objects/{name}.json", [cleaned(item) for item in items]
@@ -125,7 +125,7 @@ async def _logs(api: client.Client, pod: Mapping[str, Any], missing: list[str]) 
             name = f"logs/{metadata['name']}/{container['name']}{'-before' if previous == 'true' else ''}.log"
             try:
                 yield name, await api.request("GET", path, params=params)
-            except (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError) as error:
+            except errors.FAILED as error:
                 missing.append(f"{name}: {error}")
 
 

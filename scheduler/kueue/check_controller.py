@@ -17,7 +17,6 @@ from scheduler.messages import reservation_answer
 from scheduler.objects import kueue
 from scheduler.writer import fenced_client
 
-FIELD_MANAGER = kueue.FIELD_MANAGER
 TICK_S = 1.0
 PAUSES = Backoff(0.2, 30.0)
 """Before a write that failed is tried again."""
@@ -143,14 +142,13 @@ class Controller:
                 await self._report(effect, version)
             else:
                 await self._activate(effect, version)
+        except (errors.Conflict, errors.NotFound):  # its newer state, which the mirror reports, brings a new write
+            self._failures.pop(key, None)
         except errors.ApiError as error:
-            if error.conflict or error.missing:  # its newer state, which the mirror reports, brings a new write
-                self._failures.pop(key, None)
-                return
             self._later(key, effect, str(error))
         except fenced_client.Fenced as error:
             log.warning("status not written", object=key, cause=str(error))
-        except fenced_client.UNANSWERED as error:
+        except errors.UNANSWERED as error:
             self._later(key, effect, f"{type(error).__name__}: {error}")
         else:
             self._failures.pop(key, None)
@@ -171,7 +169,7 @@ class Controller:
         conditions = {"conditions": list(effect.conditions)} if effect.conditions else {}
         body = _body(version, "Workload", metadata, {"admissionChecks": list(effect.entries), **conditions})
         path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
-        await self.api.apply(path, body, FIELD_MANAGER)
+        await self.api.apply(path, body, kueue.FIELD_MANAGER)
         faultpoint.reach("check-answered")
 
     async def _activate(self, effect: admission_check.Activate, version: str) -> None:
@@ -185,7 +183,7 @@ class Controller:
             "lastTransitionTime": timestamp(self.clock()),
         }
         body = _body(version, "AdmissionCheck", {"name": check.name}, {"conditions": [condition]})
-        await self.api.apply(paths.of(version, kueue.CHECKS, "", check.name, "status"), body, FIELD_MANAGER)
+        await self.api.apply(paths.of(version, kueue.CHECKS, "", check.name, "status"), body, kueue.FIELD_MANAGER)
         faultpoint.reach("check-activated")
 
 

@@ -5,6 +5,7 @@ ones: the patch that adds the finalizer is also the read. The allocation reserve
 kube-scheduler has nothing left to write to it.
 """
 
+import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
@@ -67,24 +68,15 @@ class ClaimWriter:
         (claim,) = pod.claims
         metadata = {"uid": claim.uid, "resourceVersion": seen.version, "finalizers": [names.CLAIM_FINALIZER]}
         notes = {fenced_client.TERM: str(self.api.term), **self._gpus(claim)}
-        change = {"metadata": metadata | {"annotations": notes}}
         path = _path(namespace, claim)
         for _ in range(fenced_client.TRIES):
-            try:
-                item = await self._protect(path, claim, change)
+            with contextlib.suppress(errors.Conflict):
+                item = await self._protect(path, claim, {"metadata": metadata | {"annotations": notes}})
                 had = allocation_status.given(item) if (item.get("status") or {}).get("allocation") else claim.rows
-                if had != claim.rows and await self._unused(namespace, item, pod):
-                    await self._free(path, item, replace(claim, rows=had))
-                elif await self._settled(path, item, pod, claim):
-                    return
-            except errors.ApiError as error:
-                if not error.conflict:
-                    raise
-            item = await self.api.get(path)
-            await self.api.drop_foreign_stamp(item)
-            self.api.same(path, item, claim.uid)
-            metadata["resourceVersion"] = item["metadata"]["resourceVersion"]
-            change = {"metadata": metadata | {"annotations": notes}}
+                if had == claim.rows or not await self._unused(namespace, item, pod):
+                    return await self._write_allocation(path, item, pod, claim)
+                await self._free(path, item, replace(claim, rows=had))
+            metadata["resourceVersion"] = (await self.api.get_same(path, claim.uid))["metadata"]["resourceVersion"]
         raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try")
 
     async def _allocate(
@@ -95,12 +87,8 @@ class ClaimWriter:
         if notes := notes | self._gpus(claim):
             change["metadata"]["annotations"] = notes
         for _ in range(fenced_client.TRIES):
-            try:
-                if await self._settled(path, await self._protect(path, claim, change), pod, claim):
-                    return
-            except errors.ApiError as error:
-                if not error.conflict:
-                    raise
+            with contextlib.suppress(errors.Conflict):
+                return await self._write_allocation(path, await self._protect(path, claim, change), pod, claim)
         raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try")
 
     def _gpus(self, claim: plans.PlannedClaim) -> dict[str, str]:
@@ -119,7 +107,9 @@ class ClaimWriter:
         self.api.same(path, item, claim.uid)
         return item
 
-    async def _settled(self, path: str, item: JsonDict, pod: plans.PlannedPod, claim: plans.PlannedClaim) -> bool:
+    async def _write_allocation(
+        self, path: str, item: JsonDict, pod: plans.PlannedPod, claim: plans.PlannedClaim
+    ) -> None:
         """Allocate a claim that was just read.
 
         Raises
@@ -131,7 +121,7 @@ class ClaimWriter:
         if status.get("allocation"):
             if allocation_status.given(item) != claim.rows:
                 raise fenced_client.Refused(f"claim {_key(path)} is allocated to other devices already; delete its pod")
-            return True
+            return
         status["allocation"] = allocation_status.body(
             item, pod.node, claim, self.device_class, timestamps.timestamp(), self.conditions
         )
@@ -141,7 +131,6 @@ class ClaimWriter:
             users.append({"resource": "pods", "name": pod.name, "uid": pod.uid})
         await self.api.replace(f"{path}/status", item)
         faultpoint.reach("claim-allocated")
-        return True
 
     async def take_back(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
         """Take back every allocation of a plan that no pod uses."""
@@ -151,18 +140,14 @@ class ClaimWriter:
         """Free one claim, then drop the finalizer: a new version, so that no late write of ours allocates it again."""
         path = _path(namespace, claim)
         for _ in range(fenced_client.TRIES):
-            try:
-                item = await self.api.get(path)
-                await self.api.drop_foreign_stamp(item)
-                self.api.check(item)
-                if item["metadata"]["uid"] == claim.uid and await self._unused(namespace, item, pod):
-                    await self._free(path, item, claim)
+            with contextlib.suppress(errors.Conflict):
+                with contextlib.suppress(errors.NotFound):
+                    item = await self.api.get(path)
+                    await self.api.drop_foreign_stamp(item)
+                    self.api.check(item)
+                    if item["metadata"]["uid"] == claim.uid and await self._unused(namespace, item, pod):
+                        await self._free(path, item, claim)
                 return
-            except errors.ApiError as error:
-                if error.missing:
-                    return
-                if not error.conflict:
-                    raise
         raise fenced_client.Contended(f"claim {namespace}/{claim.name} changed under every try to take it back")
 
     async def _unused(self, namespace: str, item: JsonDict, pod: plans.PlannedPod) -> bool:
@@ -174,10 +159,8 @@ class ClaimWriter:
             return False
         try:
             current = await self.api.get(paths.of("v1", "pods", namespace, pod.name))
-        except errors.ApiError as error:
-            if error.missing:
-                return True
-            raise
+        except errors.NotFound:
+            return True
         return current["metadata"]["uid"] != pod.uid or pod_patch.gated(current)
 
     async def _free(self, path: str, item: JsonDict, claim: plans.PlannedClaim) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import collections
+import contextlib
 import time
 from collections.abc import Callable
 
@@ -122,18 +123,12 @@ class EventRecorder:
         """Lengthen the series of an Event, or create it if it is new or the server has forgotten it."""
         place = series.subject.place
         if series.count > 1:
-            try:
+            with contextlib.suppress(errors.NotFound):
                 path = paths.of(kubernetes_events.API_VERSION, "events", place, series.name)
                 await self.api.patch(path, series.change())
                 return
-            except errors.ApiError as error:
-                if not error.missing:
-                    raise
-        try:
+        with contextlib.suppress(errors.AlreadyExists):  # the answer to an earlier try was lost
             await self.api.create(paths.of(kubernetes_events.API_VERSION, "events", place), series.body(self.instance))
-        except errors.ApiError as error:
-            if not error.exists:  # an answer that was lost
-                raise
 
     def _drop(self, series: kubernetes_events.Series, why: str) -> None:
         self.dropped[why] += 1

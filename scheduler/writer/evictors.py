@@ -54,7 +54,6 @@ FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value
 Condition = dict[str, str]
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
-FAILED = (errors.ApiError, *fenced_client.UNANSWERED)
 
 log = structlog.get_logger()
 
@@ -130,7 +129,7 @@ class Evictor:
                     await self._evict(members[0], mark)
                 await self.api.all(self._remove(pod, mark) for pod in members)
                 return
-            except FAILED as error:
+            except errors.FAILED as error:
                 problem = f"{type(error).__name__}: {error}"
                 log.error("pods not evicted yet", pods=len(members), first=members[0].key, problem=problem)
             await asyncio.sleep(PAUSES.pause_s(failures))
@@ -187,29 +186,21 @@ class Evictor:
             faultpoint.reach("pod-deleted")
             await self._mark(pod, mark)
 
-    async def _reaches(self, pod: pods.Pod, asking: Awaitable[Any]) -> bool:
-        """Return whether a write reached the pod; False if that is gone."""
+    async def _reaches(self, pod: pods.Pod, request: Awaitable[Any]) -> bool:
+        """Return whether a write reached the pod; False if it is gone, or another pod has its name."""
         try:
-            await asking
-        except errors.ApiError as error:
-            if not await self._gone(pod, error):
-                raise
+            await request
+        except errors.NotFound:
             return False
+        except errors.ApiError as error:
+            if error.status in (409, 422) and await self._is_gone(pod):  # what a wrong UID is answered with
+                return False
+            raise
         return True
 
-    async def _gone(self, pod: pods.Pod, error: errors.ApiError) -> bool:
-        """Return whether a refusal means that the pod is gone, or another by now; some say so of a conflict too."""
-        if error.missing:
-            return True
-        if error.status not in (409, 422):
-            return False
-        try:
-            current = await self.api.get(_path(pod))
-        except errors.ApiError as second:
-            if second.missing:
-                return True
-            raise
-        return bool(current["metadata"]["uid"] != pod.uid)
+    async def _is_gone(self, pod: pods.Pod) -> bool:
+        current = await errors.ignore_not_found(self.api.get(_path(pod)))
+        return current is None or current["metadata"]["uid"] != pod.uid
 
 
 def _forced(mark: Condition, against: str, refusal: str) -> str:

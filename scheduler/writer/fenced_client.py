@@ -25,7 +25,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-import aiohttp
 import orjson
 
 from scheduler.common.apiserver import backoffs, client, errors
@@ -43,8 +42,7 @@ TRIES = 6
 PATIENCE_S = 20.0
 PAUSES = backoffs.Backoff(0.1, 2.0, jitter=0.25)
 
-UNANSWERED = (TimeoutError, OSError, aiohttp.ClientError)
-"""The request may have been done or not."""
+UNANSWERED = errors.UNANSWERED
 
 
 class Fenced(Exception):
@@ -65,11 +63,11 @@ class Gone(Refused):
 
 def in_words(error: BaseException) -> str:
     """Say why a request failed, for users: a timeout has no text of its own."""
-    if isinstance(error, errors.ApiError) and error.missing:
+    if isinstance(error, errors.NotFound):
         named = error.details if isinstance(error.details, dict) else {}
         if named.get("kind") and named.get("name"):
             return f"{str(named['kind']).removesuffix('s')} {named['name']} was deleted"
-    if isinstance(error, UNANSWERED):
+    if isinstance(error, errors.UNANSWERED):
         return f"the API server did not answer{f': {error}' if str(error) else ''}"
     return str(error)
 
@@ -136,6 +134,13 @@ class FencedClient:
     async def get(self, path: str) -> Any:
         return await self._ask(lambda: self.api.get(path))
 
+    async def get_same(self, path: str, uid: str) -> Any:
+        """Read an object in order to change it, with the checks of `same`."""
+        item = await self.get(path)
+        await self.drop_foreign_stamp(item)
+        self.same(path, item, uid)
+        return item
+
     async def listed(self, path: str, **params: str) -> list[Any]:
         items, _ = await self._ask(lambda: self.api.list(path, **params))
         return list(items)
@@ -170,8 +175,8 @@ class FencedClient:
             finalizers = list(dict.fromkeys((*metadata.get("finalizers", ()), *wanted.get("finalizers", ()))))
             try:
                 return await self._rewrite(path, metadata | wanted | {"annotations": notes, "finalizers": finalizers})
-            except errors.ApiError as error:
-                if not error.conflict or "resourceVersion" in wanted:  # a patch that names no version has no conflict
+            except errors.Conflict:
+                if "resourceVersion" in wanted:  # a patch that names no version has no conflict
                     raise
         raise Contended(f"{path.rpartition('namespaces/')[2]} changed under every try")
 
@@ -216,7 +221,7 @@ class FencedClient:
             return False
         try:
             return bool(await self._ask(lambda: self.latest(self.term)))
-        except (errors.ApiError, *UNANSWERED):
+        except errors.FAILED:
             return False
 
     async def drop_foreign_stamp(self, item: Mapping[str, Any]) -> None:
@@ -278,7 +283,7 @@ class FencedClient:
                 pause_s = max(error.retry_after_s or 0.0, pause_s)
                 if not error.passing or error.budget or loop.time() + pause_s > end:
                     raise
-            except UNANSWERED:
+            except errors.UNANSWERED:
                 if loop.time() + pause_s > end:
                     raise
             await asyncio.sleep(pause_s)

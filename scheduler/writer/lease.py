@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-import aiohttp
 import structlog
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
@@ -74,7 +73,7 @@ class Lease:
                     self.until = before + self.renew_s
                     log.info("leading", lease=f"{self.namespace}/{self.name}", term=self.term)
                     return self.term
-            except (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError) as error:
+            except errors.FAILED as error:
                 log.warning("lease not read", lease=f"{self.namespace}/{self.name}", problem=str(error))
             await self.sleep(self.retry_s)
 
@@ -113,7 +112,7 @@ class Lease:
                     if not (await self._write(self.term) or await self._try()):
                         raise Lost(f"{self.holder} holds the lease")
                     renewed, self.until = before, before + self.renew_s
-            except (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError) as error:
+            except errors.FAILED as error:
                 log.warning("lease not renewed", problem=f"{type(error).__name__}: {error}")
                 if isinstance(error, errors.ApiError) and error.retry_after_s is not None:
                     pause_s = min(pause_s, max(error.retry_after_s, SOON_S))
@@ -128,9 +127,7 @@ class Lease:
             return
         try:
             await self.api.replace(self._path(), self._body(self.term, held=False))
-        except errors.ApiError as error:
-            if not error.conflict:
-                raise
+        except errors.Conflict:
             item = await self.api.get(self._path())
             spec = item.get("spec") or {}
             if (spec.get("holderIdentity"), spec.get("leaseTransitions")) == (self.identity, self.term):
@@ -146,10 +143,8 @@ class Lease:
         """
         try:
             item = await self.api.get(self._path())
-        except errors.ApiError as error:
-            if not error.missing:
-                raise
-            return await self._create()
+        except errors.NotFound:
+            return await self._write(1, create=True)
         spec = item.get("spec") or {}
         self.holder, self._version = spec.get("holderIdentity") or "", item["metadata"]["resourceVersion"]
         record = self.holder, spec.get("renewTime"), spec.get("leaseTransitions")
@@ -164,23 +159,13 @@ class Lease:
             return True
         return mine and not again and await self._try(again=True)
 
-    async def _create(self) -> bool:
+    async def _write(self, term: int, create: bool = False) -> bool:
+        """Take or renew the Lease; return False if another candidate wrote first."""
+        send = self.api.create if create else self.api.replace
         try:
-            item = await self.api.create(paths.of("coordination.k8s.io/v1", "leases", self.namespace), self._body(1))
-        except errors.ApiError as error:
-            if error.exists:
-                return False
-            raise
-        self.term, self.holder, self._version = 1, self.identity, item["metadata"]["resourceVersion"]
-        return True
-
-    async def _write(self, term: int) -> bool:
-        try:
-            item = await self.api.replace(self._path(), self._body(term))
-        except errors.ApiError as error:
-            if error.conflict:
-                return False
-            raise
+            item = await send(self._path(collection=create), self._body(term))
+        except (errors.Conflict, errors.AlreadyExists):
+            return False
         self.term, self.holder, self._version = term, self.identity, item["metadata"]["resourceVersion"]
         return True
 
@@ -199,5 +184,5 @@ class Lease:
             spec["acquireTime"] = now
         return {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec}
 
-    def _path(self) -> str:
-        return paths.of("coordination.k8s.io/v1", "leases", self.namespace, self.name)
+    def _path(self, collection: bool = False) -> str:
+        return paths.of("coordination.k8s.io/v1", "leases", self.namespace, "" if collection else self.name)

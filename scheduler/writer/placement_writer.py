@@ -1,13 +1,13 @@
 """Writes the GangPlacements of one leader: their plans, and the status that users read."""
 
 import asyncio
+import contextlib
 import math
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import orjson
-import structlog
 
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths
@@ -18,8 +18,6 @@ from scheduler.writer import fenced_client, gang_placement
 
 SIZE = 1_400_000
 """Bytes of a record that are written: etcd takes 1.5 MiB in one request, and the status comes on top."""
-
-log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
@@ -83,12 +81,10 @@ class PlacementWriter:
                 metadata = record["metadata"]
                 try:
                     await self.api.delete(_path(gang.identity), metadata["uid"], metadata["resourceVersion"])
-                except errors.ApiError as error:
-                    if error.missing:
-                        return
-                    if error.conflict:
-                        continue
-                    raise
+                except errors.NotFound:
+                    return
+                except errors.Conflict:
+                    continue
                 faultpoint.reach("record-deleted")
                 return
         raise fenced_client.Contended(f"{names.KIND} {gang.identity.key} changed under every try to delete it")
@@ -103,10 +99,8 @@ class PlacementWriter:
         """
         try:
             record: JsonDict = await self.api.get(_path(identity))
-        except errors.ApiError as error:
-            if error.missing:
-                return None
-            raise
+        except errors.NotFound:
+            return None
         term = gang_placement.term(record)
         if not await self.api.is_foreign(term):
             self.api.compare(term)
@@ -140,10 +134,8 @@ class PlacementWriter:
                 record["spec"].pop("plan", None)
                 try:
                     record = await self.api.replace(_path(identity), record)
-                except errors.ApiError as error:
-                    if error.conflict or error.missing:
-                        continue
-                    raise
+                except (errors.Conflict, errors.NotFound):
+                    continue
                 faultpoint.reach("record-cleared")
                 await self.update_status(record, gang_placement.Phase.WAITING, "RolledBack", why)
                 return
@@ -170,11 +162,9 @@ class PlacementWriter:
             change = {"metadata": version, "status": gang_placement.status(item, phase, reason, text, offered)}
             try:
                 written: JsonDict = await self.api.patch(f"{_path(identity)}/status", change)
-            except errors.ApiError as error:
-                if error.missing:
-                    return item
-                if not error.conflict:
-                    raise
+            except errors.NotFound:
+                return item
+            except errors.Conflict:
                 record = await self.read(identity)
                 if record is None or record["spec"] != item["spec"]:
                     return item
@@ -196,18 +186,18 @@ class PlacementWriter:
         identity = observed_gangs.Identity(metadata["namespace"], metadata["name"], "")
         for turn in range(fenced_client.TRIES):
             record = await self.read(identity) if turn else None  # most gangs are new: one request less for them
-            try:
-                if record is None:
-                    collection = paths.of(names.API_VERSION, names.PLURAL, identity.namespace)
-                    return dict(await self.api.create(collection, body))
+            if record is None:
+                with contextlib.suppress(errors.AlreadyExists, errors.Conflict):
+                    return dict(
+                        await self.api.create(paths.of(names.API_VERSION, names.PLURAL, identity.namespace), body)
+                    )
+                continue
+            with contextlib.suppress(errors.Conflict, errors.NotFound):
                 record["spec"] = body["spec"]
                 record["metadata"] |= {key: metadata[key] for key in ("ownerReferences",) if key in metadata}
                 if notes:
                     record["metadata"]["annotations"] = (record["metadata"].get("annotations") or {}) | notes
                 return dict(await self.api.replace(_path(identity), record))
-            except errors.ApiError as error:
-                if not (error.conflict or error.exists or (error.missing and record is not None)):
-                    raise
         raise fenced_client.Contended(f"{names.KIND} {identity.key} changed under every try")
 
     def _turn(self, identity: observed_gangs.Identity) -> asyncio.Lock:

@@ -1,5 +1,6 @@
 """Lets pods go: pins each to its node and takes our gate off, in one request where the mirror has the pod as it is."""
 
+import contextlib
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
@@ -53,14 +54,9 @@ class PodWriter:
             pod_patch.ungate(item)
             return was_gated
 
-        try:
+        with contextlib.suppress(fenced_client.Gone, errors.NotFound):
             if await self._change(paths.of("v1", "pods", pod.namespace, pod.name), pod.uid, change):
                 faultpoint.reach("gate-dropped")
-        except fenced_client.Gone:
-            return
-        except errors.ApiError as error:
-            if not error.missing:
-                raise
 
     async def unplan(self, pod: pods.Pod) -> None:
         """Take its former place off a pod without a pin, unless the pod has changed."""
@@ -88,22 +84,18 @@ class PodWriter:
     async def _try_patch(self, pod: pods.Pod, change: JsonDict) -> None:
         """Patch a pod or its status, unless it is gone or has another version than the change names."""
         part, kind = ("status", client.STRATEGIC) if "status" in change else ("", client.MERGE)
-        try:
+        outdated = (errors.Conflict,) if "resourceVersion" in change["metadata"] else ()
+        with contextlib.suppress(errors.NotFound, *outdated):
             await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, part), change, kind)
-        except errors.ApiError as error:
-            if not (error.missing or (error.conflict and "resourceVersion" in change["metadata"])):
-                raise
 
     async def any_released(self, whole: plans.Plan) -> bool:
         """Return whether a pod of the plan is without our gate; one that can't be read counts as such."""
         for planned in whole.pods:
             try:
                 pod = await self.api.get(paths.of("v1", "pods", whole.identity.namespace, planned.name))
-            except errors.ApiError as error:
-                if error.missing:
-                    continue
-                return True
-            except fenced_client.UNANSWERED:
+            except errors.NotFound:
+                continue
+            except errors.FAILED:
                 return True
             if pod["metadata"]["uid"] == planned.uid and not pod_patch.gated(pod):
                 return True
@@ -131,27 +123,19 @@ class PodWriter:
             return False
         try:
             await self.api.patch(path, change, client.MERGE)
-        except errors.ApiError as error:
-            if error.conflict:
-                return False
-            raise
+        except errors.Conflict:
+            return False
         return True
 
     async def _change(self, path: str, uid: str, change: Callable[[JsonDict], bool]) -> bool:
         """Read, change and replace a pod until no other write came in between; return whether anything was written."""
         for _ in range(fenced_client.TRIES):
-            pod = await self.api.get(path)
-            await self.api.drop_foreign_stamp(pod)
-            self.api.same(path, pod, uid)
+            pod = await self.api.get_same(path, uid)
             if not change(pod):
                 return False
-            try:
+            with contextlib.suppress(errors.Conflict):
                 await self.api.replace(path, pod)
-            except errors.ApiError as error:
-                if error.conflict:
-                    continue
-                raise
-            return True
+                return True
         raise fenced_client.Contended(f"{path.rpartition('namespaces/')[2]} changed under every try")
 
 

@@ -7,6 +7,7 @@ refused; what it reads afterwards bears the stamp and stops it. So a plan has on
 """
 
 import asyncio
+import contextlib
 import dataclasses
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
@@ -237,28 +238,20 @@ async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed
             metadata = item["metadata"]
             if f"{metadata['namespace']}/{metadata['name']}" not in tracked:
                 await _end(api, metadata)
-    except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Fenced) as error:
+    except (*errors.FAILED, fenced_client.Fenced) as error:
         log.warning("records of gangs that ended not deleted", problem=f"{type(error).__name__}: {error}")
 
 
 async def _end(api: fenced_client.FencedClient, metadata: JsonDict) -> None:
     """Delete a record as it was listed; one that was written since belongs to a gang that has come meanwhile."""
     path = paths.of(names.API_VERSION, names.PLURAL, metadata["namespace"], metadata["name"])
-    try:
+    with contextlib.suppress(errors.NotFound, errors.Conflict):
         await api.delete(path, metadata["uid"], metadata["resourceVersion"])
         faultpoint.reach("record-deleted")
-    except errors.ApiError as error:
-        if not (error.missing or error.conflict):
-            raise
 
 
 async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
-    try:
-        return await api.listed(paths.of(names.API_VERSION, names.PLURAL))
-    except errors.ApiError as error:
-        if error.missing:
-            return []
-        raise
+    return await errors.ignore_not_found(api.listed(paths.of(names.API_VERSION, names.PLURAL))) or []
 
 
 async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> None:

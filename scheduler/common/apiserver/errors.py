@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Awaitable, Mapping
+from typing import Any, TypeVar
 
+import aiohttp
 import orjson
 
 from scheduler.common.apiserver.wire import protobuf_fields
@@ -13,8 +14,22 @@ PROBLEM = "application/problem+json"
 """What Muster's own server answers; `ApiError.details` is the whole document then, with a `type`."""
 
 
+Result = TypeVar("Result")
+
+
+UNANSWERED = (TimeoutError, OSError, aiohttp.ClientError)
+"""What a request raises that got no answer: it may or may not have taken effect."""
+
+
 class ApiError(Exception):
-    """A status that is not a success: `status` is the HTTP code, `reason` the API's own word (``NotFound``, ``Conflict``)."""
+    """A status that is not a success: `status` is the HTTP code, `reason` the API's own word (``NotFound``, ``Conflict``).
+
+    As with `OSError`, the constructor returns a subclass for the statuses that callers expect and handle.
+    """
+
+    def __new__(cls, status: int, reason: str, *_: Any, **__: Any) -> ApiError:
+        special = {404: NotFound, 409: AlreadyExists if reason == "AlreadyExists" else Conflict}
+        return super().__new__(special.get(status, cls) if cls is ApiError else cls)
 
     def __init__(
         self, status: int, reason: str, message: str, retry_after_s: float | None = None, details: Any = None
@@ -52,6 +67,30 @@ class ApiError(Exception):
     def passing(self) -> bool:
         """The same request may succeed later without any change."""
         return self.status in (408, 429, 500, 502, 503, 504)
+
+
+class NotFound(ApiError):
+    """The object does not exist, or its kind is not served."""
+
+
+class Conflict(ApiError):
+    """The object has changed since it was read, or fails a precondition."""
+
+
+class AlreadyExists(ApiError):
+    """An object of that name exists."""
+
+
+FAILED = (ApiError, *UNANSWERED)
+"""Every way in which a request fails."""
+
+
+async def ignore_not_found(request: Awaitable[Result]) -> Result | None:
+    """Return the result of a request, None if what it names does not exist."""
+    try:
+        return await request
+    except NotFound:
+        return None
 
 
 def from_response(status: int, headers: Mapping[str, str], body: bytes) -> ApiError:

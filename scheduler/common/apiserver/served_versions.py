@@ -8,8 +8,6 @@ import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-import aiohttp
-
 from scheduler.common.apiserver import client, errors
 
 LOOK_S = 3.0
@@ -43,7 +41,7 @@ class ServedVersions:
             try:
                 groups = (await self.api.get("/apis"))["groups"]
                 versions = frozenset(version["groupVersion"] for group in groups for version in group["versions"])
-            except (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError, KeyError, TypeError):
+            except (*errors.FAILED, KeyError, TypeError):
                 self._versions = None  # each kind is asked for then
             else:
                 if versions != self._versions:

@@ -176,7 +176,7 @@ async def follow(
             cause, asked_s = str(error), error.retry_after_s
             if error.expired or error.missing:
                 version = ""
-        except (TimeoutError, aiohttp.ClientError, OSError) as error:
+        except errors.UNANSWERED as error:
             cause = f"{type(error).__name__}: {error}"
         failures += 1
         if failures % TRIES == 0:

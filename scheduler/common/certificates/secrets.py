@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import datetime
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import aiohttp
 import structlog
 
 from scheduler.common.apiserver import client, errors, paths
@@ -94,13 +94,31 @@ class SecretCertificates:
     now: Callable[[], datetime.datetime] = lambda: datetime.datetime.now(datetime.UTC)
     webhooks: Sequence[tuple[str, str]] = ()
 
+    @contextlib.asynccontextmanager
+    async def renewing(self, retry_s: float) -> AsyncIterator[None]:
+        """Wait for the API server and the Secret until the files are written, then keep them valid while the body runs."""
+        while True:
+            try:
+                await self.supply()
+                break
+            except (*errors.FAILED, LookupError) as error:
+                log.warning("waiting for certificates", problem=str(error) or type(error).__name__)
+                await asyncio.sleep(retry_s)
+        renewal = asyncio.create_task(self.keep(), name="certificates")
+        try:
+            yield
+        finally:
+            renewal.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await renewal
+
     async def keep(self) -> None:
         """Look after the certificates for ever; what fails is tried again at the next look."""
         while True:
             await asyncio.sleep(LOOK_S)
             try:
                 await self.supply()
-            except (errors.ApiError, MissingSecret, TimeoutError, OSError, aiohttp.ClientError) as error:
+            except (*errors.FAILED, MissingSecret) as error:
                 log.warning("certificates not looked after", secret=self._where, problem=str(error))
 
     async def supply(self) -> None:
@@ -126,9 +144,7 @@ class SecretCertificates:
         while True:
             try:
                 secret: dict[str, Any] = await self.api.get(path)
-            except errors.ApiError as error:
-                if not error.missing:
-                    raise
+            except errors.NotFound:
                 raise MissingSecret(f"no Secret {self._where}; make an empty one") from None
             data = secret.get("data") or {}
             stored = certificates_of(data)
@@ -138,10 +154,8 @@ class SecretCertificates:
             secret["data"] = data | data_of(wanted)
             try:
                 written = await self.api.replace(path, secret)
-            except errors.ApiError as error:
-                if error.conflict:
-                    continue
-                raise
+            except errors.Conflict:
+                continue
             log.info("certificates made", secret=self._where)
             return dict(written["data"])
 
@@ -168,10 +182,8 @@ class SecretCertificates:
     async def _entrust_one(self, path: str, name: str, authority: str) -> None:
         try:
             configuration = await self.api.get(path)
-        except errors.ApiError as error:
-            if error.missing:
-                return
-            raise
+        except errors.NotFound:
+            return
         webhooks = configuration.get("webhooks") or []
         stale = [place for place, hook in enumerate(webhooks) if hook["clientConfig"].get("caBundle") != authority]
         if not stale:

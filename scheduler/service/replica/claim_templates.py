@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import aiohttp
 import structlog
 
 from scheduler.cluster import mirror, world
@@ -88,9 +87,9 @@ async def _made(api: client.Client, known: world.World, namespace: str, name: st
     path = paths.of(paths.RESOURCE, "resourceclaimtemplates", namespace)
     try:
         await api.create(path, extended_claims.template(name) or {})
-    except (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError) as error:
-        if isinstance(error, errors.ApiError) and (error.exists or error.missing):
-            return True
+    except (errors.AlreadyExists, errors.NotFound):
+        return True
+    except errors.FAILED as error:
         log.warning("claim template not made", template=f"{namespace}/{name}", problem=str(error))
         if isinstance(error, errors.ApiError) and not error.passing:
             known.refuse_template((namespace, name), f"{error}; {GRANT}" if NO_RIGHT in error.message else str(error))

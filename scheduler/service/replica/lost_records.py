@@ -21,7 +21,7 @@ PER_SECOND = 20
 """Records that the lists may cost on average: where there are thousands, the pauses are longer."""
 
 RECORDS = paths.of(names.API_VERSION, names.PLURAL)
-FAILED = (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Fenced, fenced_client.Refused)
+FAILED = (*errors.FAILED, fenced_client.Fenced, fenced_client.Refused)
 
 log = structlog.get_logger()
 

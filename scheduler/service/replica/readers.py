@@ -14,7 +14,6 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, Literal
 
-import aiohttp
 import msgspec
 import structlog
 from starlette.requests import Request
@@ -48,8 +47,6 @@ MOST_NAMESPACES = 256
 LONGEST = 16 * 1024
 """Characters of a token."""
 
-UNKNOWN = (errors.ApiError, TimeoutError, OSError, aiohttp.ClientError)
-"""What is raised where the API server gives no answer."""
 
 REVIEWS = paths.of("authentication.k8s.io/v1", "tokenreviews")
 ACCESS = paths.of("authorization.k8s.io/v1", "subjectaccessreviews")
@@ -102,7 +99,7 @@ class Reader:
         unknown = [namespace for namespace in wanted if namespace not in known]
         try:
             answers = await asyncio.gather(*map(self.lists, unknown))
-        except UNKNOWN as error:
+        except errors.FAILED as error:
             raise explain_routes.NotSynced(_unchecked(error)) from error
         until = time.monotonic() + KEPT_S
         new = dict(zip(unknown, answers, strict=True))
@@ -152,7 +149,7 @@ class Readers:
                 return reader
             verb = request.method.lower()
             answer = await self._once(f"{verb} {path} {token}", lambda: self._admitted(reader, verb, path))
-        except (*UNKNOWN, explain_routes.NotSynced) as error:
+        except (*errors.FAILED, explain_routes.NotSynced) as error:
             return AccessProblem(503, _unchecked(error))
         if isinstance(answer, Reader):
             request.scope[explain_routes.READABLE] = answer.readable

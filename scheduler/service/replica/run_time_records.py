@@ -5,7 +5,6 @@ Nothing else depends on it. Without the object, or with another content, a leade
 
 import asyncio
 
-import aiohttp
 import msgspec
 import structlog
 
@@ -21,7 +20,7 @@ REST_S = 60.0
 """Between two writes."""
 
 Runs = tuple[run_times.KnownRuns, ...]
-UNANSWERED = (errors.ApiError, fenced_client.Fenced, TimeoutError, OSError, aiohttp.ClientError)
+UNANSWERED = (*errors.FAILED, fenced_client.Fenced)
 
 log = structlog.get_logger()
 
