@@ -171,7 +171,7 @@ async def test_a_slow_forecast_is_not_said_of_a_gang_for_which_it_does_not_hold_
     machine = core(mode="quick")
     machine.handle(events.GangSubmitted(gang("long", 6, expected_s=7200.0)), 0)
     machine.handle(events.GangSubmitted(gang("next", 6)), 0)
-    tracked = types.SimpleNamespace(left=False, said="")
+    tracked = types.SimpleNamespace(left=False, about=tracked_gangs.NO_FACTS)
 
     class Slow(Worker):
         async def ask(self, *_: object) -> forecast_workers.Expectations:  # type: ignore[override]
@@ -179,8 +179,8 @@ async def test_a_slow_forecast_is_not_said_of_a_gang_for_which_it_does_not_hold_
                 machine.handle(events.GangCancelled("next"), 1)
                 machine.handle(events.GangSubmitted(gang("next", 6)), 2)
             else:
-                refusal = reasons.Rejection(tracked.key, reasons.Reason.CLOSED, causes=(causes.TOO_FEW_NODES,))
-                tracked.says("lacks 4 GPUs", tracked_gangs.MessageFacts(refusal))
+                refusal = reasons.Rejection("next", reasons.Reason.CLOSED, causes=(causes.TOO_FEW_NODES,))
+                tracked.about = tracked_gangs.MessageFacts(refusal)
             return {"next": start_times.Expected(10, 20, 30)}
 
     loop = types.SimpleNamespace(
