@@ -145,11 +145,12 @@ class Workload:
         return created
 
     def delete(self) -> None:
-        """Delete the pods and the objects."""
+        """Delete the pods and the object that the user created; its dependents outlive it for a while."""
         for pod in self.town.pods("g"):
             self.town.delete("pods", pod["metadata"]["name"])
         for each in self.operator.resources:
-            self.town.delete(each.storage, each.name)
+            if each.name == "g":
+                self.town.delete(each.storage, each.name)
 
     def nodes(self) -> list[str]:
         """Return the nodes of the pods that run, sorted."""

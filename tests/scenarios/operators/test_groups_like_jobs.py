@@ -1,4 +1,4 @@
-"""What the manual promises of lost pods and evictions holds for PodGroups as for Jobs."""
+"""Lost pods and evictions in PodGroups. What holds for every operator is in `test_every_operator`."""
 
 import asyncio
 from pathlib import Path
@@ -7,24 +7,6 @@ import pytest
 
 from tests.support import groups, live, towns
 from tests.support.groups import Group, job, running
-
-
-@pytest.mark.parametrize("kind", groups.KINDS)
-def test_a_successor_does_not_wait_for_a_pod_that_hangs(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
-) -> None:
-    async def play(town: towns.Town) -> None:
-        group = Group(town, kind, (2,))
-        _, lost = group.make(0, 0)
-        await asyncio.sleep(5)
-        town.patch("pods", lost, {"metadata": {"finalizers": [towns.SLOW]}})
-        monkeypatch.setattr(towns, "END_S", 1e6)
-        group.delete(lost)
-        group.make(0)
-        await asyncio.sleep(60)
-        assert running(town) == 2
-
-    groups.run(tmp_path, monkeypatch, play, 3)
 
 
 @pytest.mark.parametrize(("kind", "pause_s"), [*((kind, 15) for kind in groups.KINDS), ("annotated", 4)])
@@ -103,25 +85,6 @@ def test_pods_that_an_operator_restarts_keep_their_place_unless_it_is_taken(
         town.end("next")
         await asyncio.sleep(40)
         assert running(town) == 2
-
-    groups.run(tmp_path, monkeypatch, play, 2)
-
-
-@pytest.mark.parametrize("kind", groups.KINDS)
-def test_a_deleted_group_is_not_evicted_while_it_ends(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
-) -> None:
-    async def play(town: towns.Town) -> None:
-        monkeypatch.setattr(towns, "END_S", 25.0)
-        group = Group(town, kind, (2,))
-        pods = group.make(0, 0)
-        await asyncio.sleep(5)
-        group.delete(*pods)
-        town.delete(group.storage, "g")
-        await job(town, "urgent", 2, priority=9)
-        await asyncio.sleep(25)
-        assert running(town, "urgent") == 2
-        assert not [event for event in town.of("events") if event["reason"] == "GangEvicted"]
 
     groups.run(tmp_path, monkeypatch, play, 2)
 
