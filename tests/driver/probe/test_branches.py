@@ -17,9 +17,9 @@ from dra_driver.probe import probes, roots
 from scheduler.model import nodes
 from tests.driver.probe.machines import driven
 from tests.hardware import library, machine
-from tests.support.probe_rigs import EVERY, KINDS, Rig, names, rig, sick
+from tests.support.probe_rigs import EVERY, KINDS, Rig, host_files, names, rig, sick
 
-__all__ = ["rig"]  # fixtures
+__all__ = ["host_files", "rig"]  # fixtures
 
 
 @EVERY
