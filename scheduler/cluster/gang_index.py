@@ -11,33 +11,11 @@ from scheduler.cluster import mirror, plan_progress
 from scheduler.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.model import names
 from scheduler.objects import claims, kueue, pods
-from scheduler.workloads import derivations, identities, observed_gangs, outlines, well_known
-from scheduler.workloads.operators import group_labels, group_rules, linked_groups
+from scheduler.workloads import derivations, identities, observed_gangs, operators, outlines, watched_kinds, well_known
+from scheduler.workloads.groups import group_labels, group_rules
 
+Key = TypeVar("Key")
 Entry = TypeVar("Entry")
-
-OWNERS = ("jobsets", "jobs", "leaderworkersets", "workloads.raw")
-"""Kinds that describe gangs; a change of one concerns the gangs that name it."""
-
-QUEUES, NETWORKS = "queues.scheduling.volcano.sh", "clusternetworktopologies"
-
-BATCH_GROUPS = {
-    well_known.VOLCANO_POD_GROUP: "podgroups.volcano.sh",
-    well_known.KAI_POD_GROUP: "podgroups.run.ai",
-    well_known.KOORDINATOR_POD_GROUP: "podgroups.sigs.k8s.io",
-}
-
-GROUPS = {
-    well_known.POD_GROUP: "podgroups",
-    well_known.COMPOSITE_POD_GROUP: "compositepodgroups",
-    well_known.JOB: "jobs",
-    well_known.SIGS_POD_GROUP: "podgroups.x-k8s.io",
-    **BATCH_GROUPS,
-}
-"""Kinds that say of which gang the pods of a PodGroup are, with their stores."""
-
-nothing = outlines.nothing
-"""The lookup of an index without a mirror."""
 
 
 @dataclass(slots=True, eq=False)
@@ -53,10 +31,10 @@ class GangIndex:
         Also those whose ungating or binding `progress` defers.
     subscriptions : Subscriptions
         What else the gangs depend on.
-    objects : callable
-        Finds the objects of `GROUPS`.
+    objects : Objects
+        What operators read of the cluster.
     tiers : Counter of (int, str)
-        Volcano's HyperNodes by number and name of their tiers.
+        The objects of `Affects.TIERS` by number and name of their tiers.
     levels : frozenset of str
         All spellings of the fleet's levels.
     derived : dict of key to Derivation
@@ -65,7 +43,7 @@ class GangIndex:
 
     dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     _: KW_ONLY
-    objects: outlines.Objects = nothing
+    objects: outlines.Objects = outlines.NOTHING
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     levels: frozenset[str] = frozenset()
     starting: dict[str, dict[str, pods.Pod]] = field(default_factory=dict)
@@ -76,7 +54,7 @@ class GangIndex:
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
     _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
     _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
-    _revisions: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
+    _labelled: dict[tuple[str, str, str], set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
     _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
     _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -101,28 +79,34 @@ class GangIndex:
                 self._mark(self._heeded_in(change.key[0]))
             case kueue.WORKLOADS:
                 self._workload(change)
-            case "podgroups":
-                self._regroup(self._grouped.get(change.key, ()))
-            case "compositepodgroups":
-                grouped = [keys for group, keys in self._grouped.items() if group[0] == change.key[0]]
-                self._regroup({key for keys in grouped for key in keys})
-            case "jobs" if (own := group_rules.share(change.after))[0] and own != group_rules.share(change.before):
-                self._regroup(self._grouped.get((change.key[0], own[0]), ()))
+            case "workloads.raw":
                 self._mark(self._named.get(change.key, ()))
-            case kind if kind == "podgroups.x-k8s.io" or kind in BATCH_GROUPS.values():
-                self._pod_group(change)
-            case "priorityclasses" | "topologies.kai.scheduler":  # a PodGroup may name it
+            case "priorityclasses":  # a PodGroup may name it
                 self._mark_grouped()
-            case kind if kind in (QUEUES, NETWORKS) and change.before != change.after:
-                self._mark_grouped()
-            case "hypernodes":
-                self._hyper_node(change)
             case "statefulsets" if change.before is not None and change.before != change.after:
                 self._mark(self._ending_in(change.key[0]))
-            case "revisions":
-                self._revision(change)
-            case kind if kind in OWNERS:
+            case store if watch := operators.registry().stores.get(store):
+                self._of_operator(watch, change)
+
+    def _of_operator(self, watch: watched_kinds.WatchedKind[Any], change: mirror.Change) -> None:
+        namespace = change.key[0]
+        match watch.affects:
+            case watched_kinds.Affects.OWNED if watch.label:
+                self._relabel(watch, change)
+            case watched_kinds.Affects.OWNED:
+                if (own := watch.pod_group(change.after))[0] and own != watch.pod_group(change.before):
+                    self._regroup(self._grouped.get((namespace, own[0]), ()))
                 self._mark(self._named.get(change.key, ()))
+            case watched_kinds.Affects.MEMBERS:
+                self._regroup(self._grouped.get(change.key, ()))
+            case watched_kinds.Affects.LABELLED:
+                self._pod_group(change)
+            case watched_kinds.Affects.NAMESPACE:
+                self._regroup({key for group, keys in self._grouped.items() if group[0] == namespace for key in keys})
+            case watched_kinds.Affects.GROUPS if change.before != change.after:
+                self._mark_grouped()
+            case watched_kinds.Affects.TIERS:
+                self._tier(change)
 
     def _workload(self, change: mirror.Change) -> None:
         """Take note of a Workload of Kueue. An elastic job has one for each size, and its pods may name an old one."""
@@ -140,8 +124,8 @@ class GangIndex:
     def _mark_grouped(self) -> None:
         self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
 
-    def _hyper_node(self, change: mirror.Change) -> None:
-        """Count a HyperNode; the first and the last of a tier may change what the number in a PodGroup means."""
+    def _tier(self, change: mirror.Change) -> None:
+        """Count an object of a tier; the first and the last of a tier may change what the number in a PodGroup means."""
         before = self.tiers
         self.tiers = before + Counter(filter(None, [change.after])) - Counter(filter(None, [change.before]))
         if self.tiers.keys() != before.keys():
@@ -155,7 +139,7 @@ class GangIndex:
 
     def served(self, kind: str) -> None:
         """Take note that a kind is watched from now on, or no more: pods that name such a PodGroup may be other gangs."""
-        if kind in BATCH_GROUPS.values():
+        if any(group.watch.store == kind for group in operators.registry().groups_by_key.values()):
             self._regroup({key for keys in self._grouped.values() for key in keys})
 
     def naming(self, namespace: str, group: str) -> list[pods.Pod]:
@@ -229,9 +213,9 @@ class GangIndex:
         several = sorted(gangs) if len(gangs) > 1 else []
         return [[pod for pod in self._members[gang].values() if group_rules.key_of(pod) == group] for gang in several]
 
-    def revisions(self, namespace: str, owner: str) -> list[mirror.Key]:
-        """Return the ControllerRevisions of a LeaderWorkerSet."""
-        return sorted(self._revisions.get((namespace, owner), ()))
+    def labelled(self, store: str, namespace: str, value: str) -> list[mirror.Key]:
+        """Return the objects of a store whose `WatchedKind.label` has a value."""
+        return sorted(self._labelled.get((store, namespace, value), ()))
 
     def granted(self, namespace: str, uid: str) -> int:
         """Return for how many pods an elastic job has quota in Kueue; 0 for another job."""
@@ -272,7 +256,7 @@ class GangIndex:
     def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
         old, new = self._identity.pop(key, None), None
         if after is not None:  # it exists, so its set has numbered it or never will
-            new = group_rules.gang_of(after, self.objects) or identities.lone(*key)
+            new = identities.gang_of(after, self.objects) or identities.standalone(*key)
         if old is not None and before is not None:  # what is known of its start is outdated
             self.starting.get(old.key, {}).pop(before.uid, None)
         had, has = _for_quorum(before), _for_quorum(after)
@@ -311,7 +295,7 @@ class GangIndex:
             return
         self._heeded[new.key] = new
         runs = bool(after.node) and not (after.finished or after.deleting)
-        cools = names.VOLCANO_COOLDOWN in after.labels or names.VOLCANO_COOLDOWN in after.annotations  # from its start
+        cools = any(key in after.labels or key in after.annotations for key in operators.registry().cooldown_keys)
         same = _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ()))
         if old == new and before is not None and (same or self._is_deferred(new.key, before, after)):
             self.starting.setdefault(new.key, {})[after.uid] = after
@@ -349,15 +333,14 @@ class GangIndex:
         if group not in self._single or len(self._single[group]) == 1:
             self._mark(self._named.get(group, ()))
 
-    def _revision(self, change: mirror.Change) -> None:
-        """Take note of a revision of a LeaderWorkerSet, and have the replicas of that set looked at again."""
+    def _relabel(self, watch: watched_kinds.WatchedKind[Any], change: mirror.Change) -> None:
+        """Index an object that names its owner in a label, and have the gangs of that owner evaluated again."""
         had, has = (
-            (change.key[0], outlines.labels(item or {}).get(well_known.LWS_NAME, ""))
-            for item in (change.before, change.after)
+            (change.key[0], outlines.labels(item or {}).get(watch.label, "")) for item in (change.before, change.after)
         )
-        _discard(self._revisions, had, change.key)
+        _discard(self._labelled, (watch.store, *had), change.key)
         if change.after is not None:
-            self._revisions[has].add(change.key)
+            self._labelled[watch.store, *has].add(change.key)
         self._mark(self._named.get(has if change.after is not None else had, ()))
 
     def _regroup(self, keys: Collection[mirror.Key]) -> None:
@@ -420,8 +403,7 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
 
 def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:
     """Return the linked groups that a gang is made of."""
-    linked = gang.kind == well_known.MARKED_GROUP and linked_groups.JOINT in gang.owner
-    return [(gang.namespace, name) for name in gang.owner.split(linked_groups.JOINT)] if linked else []
+    return [(gang.namespace, name) for name in operators.of(gang).linked_groups(gang)]
 
 
 def _policy(pool: Any) -> Any:
@@ -432,7 +414,7 @@ def _policy(pool: Any) -> Any:
     )
 
 
-def _discard(index: dict[mirror.Key, set[Entry]], key: mirror.Key, entry: Entry) -> None:
+def _discard(index: dict[Key, set[Entry]], key: Key, entry: Entry) -> None:
     """Take an entry out of an index, and its key with the last one."""
     users = index.get(key, set())
     users.discard(entry)

@@ -11,6 +11,7 @@ from scheduler.model import names
 from scheduler.model.claims import DRIVER
 from scheduler.model.resource_slices import extended_resources
 from scheduler.objects import claims, device_classes, node_selection, pods
+from scheduler.workloads import operators
 
 
 def concerns(spec: claims.Spec, known: world.World) -> bool | None:
@@ -43,7 +44,7 @@ def planned_claims(pod: pods.Pod, known: world.World) -> list[pods.ClaimRef]:
     return refs
 
 
-OTHER_SCHEDULERS = (*names.KAI_SCHEDULERS, "volcano", "yunikorn")
+OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for name in each.scheduler_names)
 """Schedulers that place whole gangs themselves, by ``schedulerName``: their pods are neither gated nor pinned."""
 
 

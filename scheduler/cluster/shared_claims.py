@@ -15,7 +15,7 @@ from scheduler.model import names, node_admission, reasons
 from scheduler.model.causes import Cause
 from scheduler.objects import claims, nodes, pods, volumes
 from scheduler.workloads import observed_gangs
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads.groups import batch_pod_groups
 
 GIVEN_UP = "whose pods have still to end"
 """Said of a claim that `given_up` returns."""

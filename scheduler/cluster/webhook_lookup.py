@@ -5,12 +5,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.cluster import gang_index, ownership, world
+from scheduler.cluster import ownership, world
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 from scheduler.objects import claims, device_classes, pods
-from scheduler.workloads import companions, well_known
-from scheduler.workloads.operators import group_rules
+from scheduler.workloads import identities, operators, outlines
 
 CLAIM = "ResourceClaim"
 
@@ -80,19 +79,19 @@ class WebhookLookup:
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, "" while that is not known."""
         known = self.known()
-        objects = gang_index.nothing if known is None else known.gangs.objects
-        identity = group_rules.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
+        objects = outlines.NOTHING if known is None else known.gangs.objects
+        identity = identities.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
 
     def accompanies(self, pod: Mapping[str, Any]) -> bool:
         """Return whether a pod without claims waits until its gang has room."""
         known, read = self.known(), pods.read(pod)
-        ours = read.scheduler not in ownership.OTHER_SCHEDULERS
-        return (
-            known is not None
-            and ours
-            and companions.waits(read, known.store["jobsets"], _Claimed(self._becomes_claim), known.gangs.objects)
-        )
+        # PodGroups of Kubernetes wait by themselves.
+        if known is None or read.scheduler in ownership.OTHER_SCHEDULERS or read.group:
+            return False
+        objects, claimed = known.gangs.objects, _Claimed(self._becomes_claim)
+        identity = identities.gang_of(read, objects)
+        return identity is not None and operators.of(identity).awaits_devices(identity, read, claimed, objects)
 
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""
@@ -114,7 +113,8 @@ class WebhookLookup:
         if not gang:
             return uuid.uuid4().hex
         metadata = pod["metadata"]
-        owner = (metadata.get("labels") or {}).get(well_known.JOBSET_UID) or pods.controller(metadata).uid
+        labelled = (each.owner_uid(metadata.get("labels") or {}) for each in operators.registry().gangs.values())
+        owner = next(filter(None, labelled), "") or pods.controller(metadata).uid
         return shared_id(owner, metadata.get("namespace", ""), gang)
 
 

@@ -9,7 +9,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, TypeVar, cast
 
 from scheduler.claims import claim_drivers
-from scheduler.cluster import fleet, gang_index, mirror, node_volumes, plan_progress, subscriptions
+from scheduler.cluster import fleet, gang_index, mirror, mirrored_objects, node_volumes, plan_progress, subscriptions
 from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
@@ -30,8 +30,8 @@ from scheduler.objects import (
 )
 from scheduler.placement import scoring_policies
 from scheduler.placement.pricing import targets
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import batch_pod_groups, linked_groups
+from scheduler.workloads import observed_gangs, operators
+from scheduler.workloads.groups import batch_pod_groups
 
 RESOURCE = paths.RESOURCE
 
@@ -77,7 +77,7 @@ KUEUE_KINDS = (
 )
 """What the admission check has to know."""
 
-KINDS = (
+_OWN_KINDS = (
     mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing),
     mirror.Kind("namespaces", _core("namespaces"), read_labels, required=True),
     mirror.Kind(
@@ -112,53 +112,32 @@ KINDS = (
         "taintrules", _each("resource.k8s.io", "devicetaintrules", "v1", "v1beta2", "v1alpha3"), taint_rules.read
     ),
     mirror.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
-    mirror.Kind("jobsets", _each("jobset.x-k8s.io", "jobsets", "v1alpha2"), mirror.raw),
-    mirror.Kind("jobs", _each("batch", "jobs", "v1"), mirror.raw, required=True),
-    mirror.Kind("leaderworkersets", _each("leaderworkerset.x-k8s.io", "leaderworkersets", "v1"), mirror.raw),
     mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), read_ordinals, spare=True),
-    mirror.Kind(
-        "revisions", _each("apps", "controllerrevisions", "v1"), mirror.raw, spare=True, label=well_known.LWS_NAME
-    ),
-    mirror.Kind(
-        "podgroups", _each("scheduling.k8s.io", "podgroups", "v1", "v1beta1", "v1alpha3", "v1alpha2"), mirror.raw
-    ),
-    mirror.Kind(
-        "compositepodgroups",
-        _each("scheduling.k8s.io", "compositepodgroups", "v1", "v1beta1", "v1alpha3"),
-        mirror.raw,
-        spare=True,
-    ),
-    mirror.Kind("podgroups.x-k8s.io", _each("scheduling.x-k8s.io", "podgroups", "v1alpha1"), mirror.raw),
-    *(
-        mirror.Kind(
-            name, (paths.of(batch_pod_groups.VERSIONS[kind], "podgroups"),), batch_pod_groups.without_status, spare=True
-        )
-        for kind, name in gang_index.BATCH_GROUPS.items()
-    ),
     mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority, spare=True),
-    mirror.Kind(
-        "hypernodes", _each("topology.volcano.sh", "hypernodes", "v1alpha1"), batch_pod_groups.read_tier, spare=True
-    ),
-    mirror.Kind(
-        "topologies.kai.scheduler",
-        _each("kai.scheduler", "topologies", "v1alpha1"),
-        batch_pod_groups.read_aliases,
-        spare=True,
-    ),
-    mirror.Kind(
-        gang_index.QUEUES, _each("scheduling.volcano.sh", "queues", "v1beta1"), batch_pod_groups.read_state, spare=True
-    ),
-    mirror.Kind(
-        gang_index.NETWORKS,
-        _each("scheduling.koordinator.sh", gang_index.NETWORKS, "v1alpha1"),
-        linked_groups.read_layers,
-        spare=True,
-    ),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
     mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
     *KUEUE_KINDS,
 )
+
+
+def watched() -> tuple[mirror.Kind, ...]:
+    """Return the scheduler's own kinds, and those of the operators."""
+    theirs = (
+        mirror.Kind(
+            store,
+            _each(each.group, each.plural, *each.versions),
+            each.read,
+            each.required,
+            each.spare,
+            label=each.label,
+        )
+        for store, each in operators.registry().stores.items()
+    )
+    return (*_OWN_KINDS, *theirs)
+
+
+KINDS = watched()
 """What is watched. Kinds that the server does not have are skipped, and picked up when they are installed."""
 
 VOLUMES = (*volumes.KINDS, "csidrivers", "csistoragecapacities")
@@ -275,8 +254,8 @@ class World:
 
     def __post_init__(self) -> None:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
-        self.store = mirror.Mirror(self.api, KINDS, self.changed, serving=self._serving)
-        self.gangs.objects = self._group
+        self.store = mirror.Mirror(self.api, watched(), self.changed, serving=self._serving)
+        self.gangs.objects = mirrored_objects.MirroredObjects(self)
         self.gangs.progress = plan_progress.PlanProgress(lambda uid: uid in self.planned, self._reconcile)
         self.indexed = pod_sets.PodSets(self.store)
 
@@ -301,19 +280,6 @@ class World:
         """Have the gang of a pod evaluated again after each change that a topic names; a template has no gang."""
         if (gang := self.gang_of(pod)) is not None:
             self.gangs.subscriptions.subscribers(topic).add(gang.key)
-
-    def _group(self, kind: str, namespace: str, name: str) -> JsonObject | None:
-        """Return an object that says of which gang a pod is."""
-        if kind == well_known.WATCHED:
-            return {} if gang_index.GROUPS[name] in self.store.served else None
-        if kind == well_known.KAI_TOPOLOGY:
-            return self.store["topologies.kai.scheduler"].get(("", name))
-        if kind == well_known.TIERS:
-            unknown = {called for _, called in self.gangs.tiers if called not in self.gangs.levels}
-            labels = self.store[gang_index.NETWORKS].get(("", "default"), ())  # Koordinator reads no other
-            layers = {layer: label if label in self.gangs.levels else "" for layer, label in labels}
-            return {"tiers": tuple(self.gangs.tiers), "unknown": unknown, "layers": layers}
-        return self.store[gang_index.GROUPS[kind]].get((namespace, name))
 
     def _reconcile(self, gang: str) -> None:
         self.gangs.mark(gang)

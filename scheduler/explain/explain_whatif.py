@@ -20,7 +20,7 @@ from scheduler.node_rules import assigned_domains
 from scheduler.placement import explanations, placements, scorings
 from scheduler.placement.evictions import preemption, victim_search
 from scheduler.snapshot import snapshots
-from scheduler.workloads import identities, plans, well_known
+from scheduler.workloads import operators, plans
 
 SEARCH_S = 2.0
 """After so many seconds no further search for who would have to go is begun."""
@@ -128,8 +128,7 @@ class Trial:
         for first, refused, search in zip(self.wanted, self.refusals, self.searches, strict=False):
             own, decision = first.workload.identity, refused or search.story.decision
             for rank, role, index in gang_of(first).ranks():
-                of_group = own.kind == well_known.LWS and own == identities.base(seen.identity)
-                if of_group or seen.identity == identities.staged(identities.base(own), f"{role.name}.{index}"):
+                if seen.identity == operators.of(own).followers(own, role.name, index):
                     if isinstance(decision, reasons.Rejection):
                         return gang_of(asked), decision
                     for grant in decision.grants[rank : rank + 1]:

@@ -1,6 +1,7 @@
 """Manifests as people hand them to ``kubectl apply``, read for the gangs in them; nothing of them exists in the cluster."""
 
 import copy
+import itertools
 import re
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -10,7 +11,7 @@ from typing import Any, TypeVar
 import yaml
 
 from scheduler.claims import pod_requests
-from scheduler.cluster import fleet, gang_index, mirror, unpinned_pods, world
+from scheduler.cluster import fleet, mirror, mirrored_objects, unpinned_pods, world
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
@@ -19,8 +20,8 @@ from scheduler.lifecycle.views import gang_views
 from scheduler.model import causes, node_admission, requests
 from scheduler.node_rules import inter_pod_affinity, registry
 from scheduler.objects import claims, pod_defaults, pods
-from scheduler.workloads import identities, observed_gangs, outlines, recognition, roles, well_known
-from scheduler.workloads.operators import batch_pod_groups, group_rules
+from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles
+from scheduler.workloads.groups import batch_pod_groups
 
 _Value = TypeVar("_Value")
 
@@ -33,15 +34,7 @@ MAX_DEPTH = 64
 MAX_GANGS = 64
 
 WORKLOADS = {
-    ("jobset.x-k8s.io", "JobSet"): well_known.JOBSET,
-    ("batch", "Job"): well_known.JOB,
-    ("leaderworkerset.x-k8s.io", "LeaderWorkerSet"): well_known.LWS,
-    ("scheduling.k8s.io", "PodGroup"): well_known.POD_GROUP,
-    ("scheduling.k8s.io", "CompositePodGroup"): well_known.COMPOSITE_POD_GROUP,
-    ("scheduling.x-k8s.io", "PodGroup"): well_known.SIGS_POD_GROUP,
-    ("scheduling.volcano.sh", "PodGroup"): well_known.VOLCANO_POD_GROUP,
-    ("scheduling.run.ai", "PodGroup"): well_known.KAI_POD_GROUP,
-    ("scheduling.sigs.k8s.io", "PodGroup"): well_known.KOORDINATOR_POD_GROUP,
+    **{(watch.group, watch.api_kind): kind for kind, watch in operators.registry().kinds.items()},
     ("", "Pod"): "Pod",
     ("", "ResourceClaim"): "ResourceClaim",
     ("resource.k8s.io", "ResourceClaim"): "ResourceClaim",
@@ -201,11 +194,12 @@ class _Reader:
     def jobs(self) -> Iterator[tuple[str, Job]]:
         """Yield for each owner or group of pods its name and what recognises it."""
         for (kind, namespace, name), item in self.manifest.objects.items():
-            for own in _identities(kind, namespace, name, item):
+            operator = operators.registry().workloads.get(kind)  # a PodGroup makes no gang without pods
+            for own in itertools.islice(operator.gangs(namespace, name, item), MAX_GANGS + 1) if operator else ():
                 yield f"{kind} {namespace}/{name}", partial(self._of_owner, own)
         grouped: dict[observed_gangs.Identity, list[pods.Pod]] = {}
         for pod in self.manifest.members:
-            identity = group_rules.gang_of(pod, self.object)
+            identity = identities.gang_of(pod, self.objects)
             if identity is None:
                 raise bad_input.BadInput("has no gang yet", file=f"pod {pod.key}", remedy="ask with its owner")
             grouped.setdefault(identity, []).append(pod)
@@ -217,7 +211,7 @@ class _Reader:
             self.known.gangs.suppose(identity, [pod])
             return self.asked(pod)
 
-        stages = list(recognition.with_templates(identity, self.object, asked))
+        stages = list(recognition.with_templates(identity, self.objects, asked))
         self.templates = {stage.identity: templates for stage, templates in stages}
         return [stage for stage, _ in stages]
 
@@ -233,19 +227,23 @@ class _Reader:
 
         members, self.templates = list(map(created, members)), {}
         self.known.gangs.suppose(identity, members)
-        return recognition.recognize(identity, members, self.object, self.asked)
+        return recognition.recognize(identity, members, self.objects, self.asked)
 
-    def object(self, kind: str, namespace: str, name: str) -> JsonObject | None:
-        """Return an object of the manifest, or else of the cluster."""
+    @property
+    def objects(self) -> outlines.Objects:
+        """Return the objects of the manifest, over those of the cluster."""
+        return mirrored_objects.MirroredObjects(self.known, self._sent)
+
+    def _sent(self, kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
         item = self.manifest.objects.get((kind, namespace, name))
         own: JsonObject | None = item and pod_defaults.applied(item, self.known.pod_defaults(namespace))
-        return own or self.view.object(kind, namespace, name)
+        return own or stored
 
     def asked(self, pod: pods.Pod) -> requests.PodRequest:
         """Return what a pod asks for; no node suits one that has to wait for a volume or a Queue."""
         uid = "" if self._may_get_company(pod) else pod.uid or "what-if"  # without one it may be the first of its kind
         try:
-            if queue := batch_pod_groups.awaited_queue([pod], self.object, self.known.store[gang_index.QUEUES]):
+            if queue := batch_pod_groups.closed_queue([pod], self.objects):
                 raise outlines.NotYet(queue)
             pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
         except outlines.NotYet as missing:
@@ -292,20 +290,6 @@ class _Reader:
         alike = {**{roles.origin(name): pod for name, pod in by_role.items()}, **by_role}
         own = ((role, alike.get(role.name) or alike.get(roles.origin(role.name))) for role in gang.roles)
         return ManifestGang(seen, {role.request: self._specs(pod) for role, pod in own if pod is not None})
-
-
-def _identities(kind: str, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
-    """Yield the gangs' identities of an owner; a PodGroup makes none without pods."""
-    match kind:
-        case well_known.JOBSET:
-            yield identities.jobset(namespace, name)
-        case well_known.JOB:
-            yield identities.job(namespace, name)
-        case well_known.LWS:
-            where = f"LeaderWorkerSet {namespace}/{name}"
-            count = outlines.amount((item.get("spec") or {}).get("replicas"), 1, where, "spec.replicas")
-            for group in range(min(count, MAX_GANGS + 1)):
-                yield identities.lws(namespace, name, str(group))
 
 
 def _guarded(where: str, job: Callable[[], _Value]) -> _Value:
@@ -383,15 +367,17 @@ def _objects(document: object) -> Iterator[JsonObject]:
 def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]:
     """Return what an object makes that is read in its place: the Job of a CronJob, pods that are placed one by one."""
     sandbox = item["kind"] in SANDBOXES and _group(item).endswith("agents.x-k8s.io")
-    if not sandbox and (item["kind"] not in (*ONE_BY_ONE, "CronJob") or _group(item) not in ("", "apps", "batch")):
-        return [item]
     where = _where(item)
     try:
+        for operator in operators.registry().workloads.values():
+            if (template := operator.created_by(item)) is not None:
+                version, owner = operator.watches[0].api_version, item["metadata"]
+                return [_copy(version, operator.kind, template, owner, owner["name"])]
+        if not sandbox and (item["kind"] not in ONE_BY_ONE or _group(item) not in ("", "apps", "batch")):
+            return [item]
         owner, spec = item["metadata"], item["spec"]
         if sandbox:
             spec = {"template": spec["podTemplate"], "replicas": _warm(owner["name"], items)}
-        if item["kind"] == "CronJob":
-            return [_copy("batch/v1", "Job", spec["jobTemplate"], owner, owner["name"])]
         if not _asks_for_devices(spec["template"]["spec"]):
             return [item]
         count = min(outlines.amount(spec.get("replicas"), 1, where, "spec.replicas"), MAX_GANGS + 1)

@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from scheduler.common import bad_input
 from scheduler.model import annotations
-from scheduler.workloads import well_known
+from scheduler.workloads import operators
 
 _TYPES = {
     "Metadata": "annotations creationTimestamp deletionGracePeriodSeconds deletionTimestamp finalizers generateName generation "
@@ -35,16 +35,7 @@ _TYPES = {
     "NodeSelectorTerm": "matchExpressions:Requirement matchFields:Requirement",
     "Requirement": "key operator values",
     "Preference": "preference:NodeSelectorTerm weight",
-    "Job": "metadata:Metadata spec:JobSpec",
-    "JobSpec": "activeDeadlineSeconds backoffLimit backoffLimitPerIndex completionMode completions managedBy manualSelector "
-    "maxFailedIndexes parallelism podFailurePolicy podReplacementPolicy scheduling selector successPolicy suspend "
-    "template:PodTemplate ttlSecondsAfterFinished",
-    "JobSetSpec": "coordinator failurePolicy managedBy network replicatedJobs:ReplicatedJob startupPolicy successPolicy suspend "
-    "ttlSecondsAfterFinished volumeClaimPolicies",
-    "ReplicatedJob": "dependsOn groupName name replicas template:Job",
-    "LeaderWorkerSetSpec": "leaderWorkerTemplate:LeaderWorkerTemplate networkConfig replicas rolloutStrategy startupPolicy",
-    "LeaderWorkerTemplate": "leaderTemplate:PodTemplate persistentVolumeClaimRetentionPolicy restartPolicy size subGroupPolicy "
-    "volumeClaimTemplates workerTemplate:PodTemplate",
+    **{name: text for each in operators.registry().workloads.values() for name, text in each.spec_types.items()},
     "ClaimTemplateSpec": "metadata:Metadata spec:ClaimSpec",
     "ClaimSpec": "devices:Devices",
     "Devices": "config constraints:Constraint requests:Request",
@@ -61,9 +52,7 @@ FIELDS: Mapping[str, Mapping[str, str]] = {
 }
 
 SPECS = {
-    well_known.JOBSET: "JobSetSpec",
-    well_known.JOB: "JobSpec",
-    well_known.LWS: "LeaderWorkerSetSpec",
+    **{kind: f"{kind}Spec" for kind, each in operators.registry().workloads.items() if each.spec_types},
     "Pod": "PodSpec",
     "ResourceClaim": "ClaimSpec",
     "ResourceClaimTemplate": "ClaimTemplateSpec",

@@ -9,7 +9,7 @@ from scheduler.explain import answer_types, explain_gangs, history
 from scheduler.gang import events
 from scheduler.placement import placements
 from scheduler.record import gang_records
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import observed_gangs, operators
 
 SEARCH_S = 10.0
 """A client waits for 30 s."""
@@ -17,20 +17,8 @@ SEARCH_S = 10.0
 STEPS = 50
 """The newest decisions that are listed."""
 
-KINDS = {
-    "jobset": "JobSet",
-    "job": "Job",
-    "lws": "LeaderWorkerSet",
-    "podgroup": "PodGroup",
-    "compositepodgroup": "CompositePodGroup",
-    "sigs-podgroup": "SigsPodGroup",
-    "kueue-podgroup": "KueuePodGroup",
-    "group": "Group",
-    "gang": "Annotated",
-    "pod": "Pod",
-    "workload": "Workload",
-}
-"""What names of gangs begin with, and the kind that it stands for."""
+OPERATORS = {each.prefix: each for each in operators.registry().gangs.values()}
+"""By what the names of their gangs begin with."""
 
 SAID = {
     events.Bound.__name__: ("Released", "all pods released"),
@@ -44,10 +32,13 @@ SAID = {
 def identity(key: str) -> observed_gangs.Identity:
     """Return whose gang a key is, as its name says it."""
     namespace, _, name = key.partition("/")
-    prefix = next((each for each in KINDS if name.startswith(f"{each}-")), "")
-    owner = name.removeprefix(f"{prefix}-") if prefix else name
-    owner = owner.rpartition("-")[0] if prefix == "lws" else owner
-    return observed_gangs.Identity(namespace, name, KINDS.get(prefix, "Gang"), owner)
+    operator = next((each for prefix, each in OPERATORS.items() if name.startswith(f"{prefix}-")), None)
+    if operator is None:
+        return observed_gangs.Identity(namespace, name, "Gang", name)
+    owner = name.removeprefix(f"{operator.prefix}-")
+    return observed_gangs.Identity(
+        namespace, name, operator.kind, owner.rpartition("-")[0] if operator.suffix else owner
+    )
 
 
 def explained(folder: Path, by: answer_types.Replica, namespace: str, kind: str, name: str) -> answer_types.Gang | None:
@@ -64,11 +55,8 @@ def explained(folder: Path, by: answer_types.Replica, namespace: str, kind: str,
 def _patterns(kind: str, name: str) -> list[str]:
     """Return regular expressions of what a gang may be called."""
     named = re.escape(name)
-    suited = [prefix for prefix, each in KINDS.items() if kind.lower() in ("gang", "gangplacement", each.lower())]
-    names = [named, *(rf"{prefix}-{named}" for prefix in suited if prefix != "lws")]
-    if "lws" in suited:
-        names.append(rf"lws-{named}-\d+")
-    return names
+    suited = (each for each in OPERATORS.values() if kind.lower() in ("gang", "gangplacement", each.kind.lower()))
+    return [named, *("-".join(filter(None, (each.prefix, named, each.suffix))) for each in suited)]
 
 
 def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Replica) -> answer_types.Gang:

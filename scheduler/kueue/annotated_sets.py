@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler.model import annotations, gangs, names
 from scheduler.objects import kueue
 from scheduler.workloads import identities, outlines, roles
-from scheduler.workloads.operators import group_labels
+from scheduler.workloads.groups import group_labels
 
 
 def as_planned(gang: gangs.Gang, sets: Mapping[str, kueue.PodSet]) -> gangs.Gang:

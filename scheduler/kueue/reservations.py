@@ -12,7 +12,7 @@ from scheduler.lifecycle.views import gang_views
 from scheduler.messages import reservation_answer
 from scheduler.model import gangs, node_admission
 from scheduler.objects import kueue
-from scheduler.workloads import identities, observed_gangs, outlines
+from scheduler.workloads import identities, observed_gangs, operators, outlines
 
 NOT_YET_S = patience.BEHIND_S
 """An object of the Workload that was not seen yet is waited for so long; then Kueue is to ask again after the same time.
@@ -140,7 +140,10 @@ class Reservations:
     def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
         """Give back what was kept for a prebuilt Workload before it had its job: no pod would get it."""
         assert self.loop is not None
-        if identities.prebuilt(workload.namespace, workload.name).key in self.loop.tracked:
+        if (
+            operators.registry().gangs[identities.PREBUILT].identity(workload.namespace, workload.name).key
+            in self.loop.tracked
+        ):
             self.loop.cancel(workload.uid)
 
     def _wait(self, workload: kueue.Workload, until: float, answer: reservation_answer.Wait) -> None:

@@ -4,10 +4,10 @@ import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import fleet, gang_index, webhook_lookup, world
+from scheduler.cluster import fleet, mirrored_objects, webhook_lookup, world
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.kueue import admission_check, annotated_sets, coming_pods, plain_pods
+from scheduler.kueue import admission_check, annotated_sets, plain_pods
 from scheduler.lifecycle.phases.operators import unannotated_pods
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, node_admission, requests
@@ -18,25 +18,18 @@ from scheduler.workloads import (
     kueue_domains,
     model_gangs,
     observed_gangs,
+    operators,
     outlines,
     recognition,
     roles,
     topology_requests,
     well_known,
 )
-from scheduler.workloads.operators import batch_pod_groups, group_rules, jobs, jobsets, leader_worker_sets
+from scheduler.workloads.groups import batch_pod_groups
 
-OWNERS = (well_known.JOBSET, well_known.JOB, well_known.LWS)
-"""Kinds whose spec says what their pods will be."""
-
-PLAIN = ("KueuePodGroup", "Pod")
+PLAIN = (well_known.KUEUE_POD_GROUP, "Pod")
 """Kinds whose pods exist before their Workload."""
 
-NAMING = {well_known.JOBSET: jobsets.API, well_known.JOB: "batch/v1"}
-"""Those of them that may name a prebuilt Workload, with their API versions."""
-
-POD_SETS = {leader_worker_sets.BESIDE: leader_worker_sets.WORKER}
-"""Pod sets of the roles that are called otherwise."""
 
 POD_SET = plain_pods.POD_SET
 
@@ -107,12 +100,18 @@ def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
 
 def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
     """Return the reference to a JobSet or Job that names a prebuilt Workload."""
-    for kind, api_version in NAMING.items():
-        for (namespace, name), item in view.known.store[gang_views.PLURALS[kind]].items():
+    for watch in (each.watches[0] for each in operators.registry().workloads.values() if each.is_job):
+        for (namespace, name), item in view.known.store[watch.store].items():
             named = outlines.annotations(item).get(kueue.PREBUILT) or outlines.labels(item).get(kueue.PREBUILT)
             if (namespace, named) == (asked.namespace, asked.name) and "deletionTimestamp" not in item["metadata"]:
                 uid = item["metadata"]["uid"]
-                return {"apiVersion": api_version, "kind": kind, "name": name, "uid": uid, "controller": True}
+                return {
+                    "apiVersion": watch.api_version,
+                    "kind": watch.kind,
+                    "name": name,
+                    "uid": uid,
+                    "controller": True,
+                }
     return None
 
 
@@ -135,7 +134,7 @@ def _gang(
     every = asked.podsets
     if identity is not None and (unmarked := unannotated_pods.text(view.known, identity, asked)):
         raise NoGang(unmarked) if asked.admitted else outlines.NotYet(unmarked)
-    if identity is not None and identity.kind == "KueuePodGroup":
+    if identity is not None and identity.kind == well_known.KUEUE_POD_GROUP:
         members = list(view.known.gangs.members(identity.key))
         asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members, view)
     podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
@@ -152,9 +151,10 @@ def _gang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed as they come"
         )
     # The owner of a copy that MultiKueue has made comes when it is admitted, to one of its clusters.
-    first = None
-    if identity.kind in OWNERS and asked.owner.uid:
-        asked = coming_pods.of(asked, identity, view.object)
+    first, operator = None, operators.registry().workloads.get(identity.kind)
+    if operator and asked.owner.uid:
+        unfinished = operator.pod_sets(identity, asked.podsets, view.objects)
+        asked = replace(asked, podsets=tuple(podset for podset in unfinished if podset.count) or asked.podsets)
         first = _of_owner(identity, asked, view, compiled)
     _check_shared_claims(identity, asked, view)
     if first is not None:
@@ -171,12 +171,12 @@ def _gang(
     if identity.kind == "Annotated":
         gang = annotated_sets.as_planned(gang, sets)
     owner = asked.owner if asked.owner.uid else pods.Owner()
-    item = view.object(identity.kind, identity.namespace, identity.owner) if identity.kind in OWNERS else None
+    item = operator.owner(identity, view.objects) if operator else None
     outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
     # Kueue copies only the specs of plain pods.
     plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
     coming = [pod for pod in plain if pod.claims and not (pod.gone or pod.deleting)]
-    gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.object)
+    gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.objects)
     templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
 
@@ -195,7 +195,7 @@ def _of_pods(
     wanted = functools.partial(view.wanted, compiled=compiled)
     with view.known.unchanged():
         by_name = {pod.name: wanted(pod) for pod in members}  # what they wait for is the check's answer
-    [seen] = recognition.recognize(identity, members, view.object, lambda pod: by_name[pod.name])
+    [seen] = recognition.recognize(identity, members, view.objects, lambda pod: by_name[pod.name])
     sets = {pod.name: podset for podset, pod in coming}
     pairs = {(member.role, sets[member.pod.name].name) for member in seen.members}
     one_to_one = len(pairs) == len(dict(pairs)) == len({name for _, name in pairs})
@@ -220,13 +220,12 @@ def is_promised(asked: kueue.Workload, known: world.World) -> bool:
 
 
 def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
-    """Raise Outdated where the pods would wait for a Queue of Volcano, with their quota."""
-    states = view.known.store[gang_index.QUEUES]
-    if not states or asked.admitted or runs(asked, view):
+    """Raise Outdated where the pods would wait for a closed queue, with their quota."""
+    if asked.admitted or runs(asked, view):
         return
     coming = [replace(podset.template, namespace=asked.namespace) for podset in asked.podsets]
     coming += (pod for pod in view.known.gangs.members(key(asked, view)) if not (pod.gone or pod.deleting))
-    if queue := batch_pod_groups.awaited_queue(coming, view.object, states):
+    if queue := batch_pod_groups.closed_queue(coming, view.objects):
         raise Outdated(f"waiting for {queue}")
 
 
@@ -253,7 +252,9 @@ def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.Gan
 
     The check was Ready before a prebuilt Workload had its job, or under a release that did not tell them.
     """
-    if asked.owner.kind not in identities.TOGETHER or not (asked.admitted or is_promised(asked, view.known)):
+    if asked.owner.kind not in operators.registry().unwatched_jobs or not (
+        asked.admitted or is_promised(asked, view.known)
+    ):
         return False
     updates = [update for check in raw["status"]["admissionChecks"] for update in check.get("podSetUpdates") or ()]
     notes = [update.get("annotations") or {} for update in updates]
@@ -268,9 +269,9 @@ def _of_other_gangs(
 
     Kueue copies neither the labels and annotations nor the owners of plain pods into their Workload.
     """
-    if identity.kind == well_known.JOB:
+    if (operator := operators.of(identity)).uniform:
         pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
-        return well_known.JOBSET_NAME in pod.labels or group_rules.is_part(pod, view.object)
+        return any(each is not operator for each in operators.owning(pod)) or operator.is_part(pod, view.objects)
     if identity.kind not in PLAIN:
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")
@@ -285,7 +286,7 @@ def _of_gang(
     written = {podset.name: identities.written_name(podset.template) for podset in podsets}
     named = identity.kind == "Annotated" and identity.owner in written.values()
     own = tuple(podset for podset in podsets if written[podset.name] == (identity.owner if named else ""))
-    only_late = not named and all(podset.name == identities.LATE.get(asked.owner.kind) for podset in own)
+    only_late = not named and all(podset.name == identities.late_pod_set(asked.owner.kind) for podset in own)
     return () if only_late else own
 
 
@@ -380,8 +381,9 @@ def _bound(
 
 def _pod_set(role: str, asked: kueue.Workload) -> kueue.PodSet | None:
     sets = {podset.name: podset for podset in asked.podsets}
+    renamed = (each.pod_set_names.get(role) for each in operators.registry().workloads.values())
     only = asked.podsets[0] if len(asked.podsets) == 1 else None
-    return sets.get(POD_SETS.get(role, role)) or sets.get(roles.origin(role), only)
+    return sets.get(next(filter(None, renamed), role)) or sets.get(roles.origin(role), only)
 
 
 def _wanted(
@@ -424,7 +426,7 @@ def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kue
 
 def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> str:
     """Return the id that the webhook will give the pods, "" where their owner does not exist yet."""
-    owned = workload.identity.kind in (well_known.JOBSET, well_known.JOB)
+    owned = operators.of(workload.identity).is_job
     name = identities.base(workload.identity).name
     return webhook_lookup.shared_id(asked.owner.uid, asked.namespace, name) if owned else ""
 
@@ -460,9 +462,14 @@ def _of_owner(
     """
     defaults = view.known.pod_defaults(asked.namespace)
 
-    def completed(kind: str, namespace: str, name: str) -> JsonObject | None:
-        item: JsonObject | None = pod_defaults.applied(view.object(kind, namespace, name), defaults)
-        return _as_admitted(item, asked) if item is not None and kind == identity.kind == well_known.JOB else item
+    def complete(kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
+        item: JsonObject | None = pod_defaults.applied(stored, defaults)
+        return operator.as_admitted(item, asked) if item is not None and kind == identity.kind else item
+
+    completed, operator = (
+        mirrored_objects.MirroredObjects(view.known, complete),
+        operators.registry().workloads[identity.kind],
+    )
 
     def wanted(template: pods.Pod) -> requests.PodRequest:
         return _wanted(template, template.name.removeprefix(f"{identity.owner}-"), asked, view, compiled)
@@ -483,13 +490,6 @@ def _of_owner(
     flavors, assignments = [each.flavors for each in asked.podsets], [each.assignment for each in asked.podsets]
     spread = any(kueue_domains.has_spread(role.followers, flavors, assignments) for role in first)
     return None if spread else stages[0]
-
-
-def _as_admitted(job: JsonObject, asked: kueue.Workload) -> JsonObject:
-    """Return a Job with the parallelism that Kueue will write into it where it admits only a part."""
-    spec, count = jobs.defaulted(job["spec"]), asked.podsets[0].count
-    left = jobs.work(spec, job.get("status") or {}, (), f"Job {asked.namespace}/{asked.owner.name}")
-    return {**job, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else job
 
 
 def _minimum(asked: kueue.Workload) -> int:
@@ -517,7 +517,9 @@ def _role(
         slices = ((podset.request.slice_level, podset.request.slice_size),)
     count, request = roles.together(pod, podset.count, lambda pod: _wanted(pod, podset.name, asked, view, compiled))
     role = gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
-    if asked.owner.kind not in identities.TOGETHER or count < 2:  # elsewhere a segment may run across pod sets
+    if (
+        asked.owner.kind not in operators.registry().unwatched_jobs or count < 2
+    ):  # elsewhere a segment may run across pod sets
         return role
     own = topology_requests.of_role(pod.annotations, {}, outlines.RoleOutline(podset.name, where, (), ()), count)
     return replace(role, segment=role.segment or own.segment, spread=own.spread)

@@ -126,7 +126,7 @@ class Context:
 
     @property
     def objects(self) -> outlines.Objects:
-        return self.view.object
+        return self.view.objects
 
     def stored(self, kind: str) -> Mapping[tuple[str, str], Any]:
         return self.known.store[kind]

@@ -13,16 +13,15 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import (
     partial_growths,
     plan_members,
-    recreated_gangs,
     running_parts,
     scheduler_signs,
     unbound_pods,
     used_quotas,
 )
 from scheduler.objects import kueue, pods
-from scheduler.workloads import identities, model_gangs, outlines, recognition, well_known
+from scheduler.workloads import operators, outlines, recognition, replacements, well_known
+from scheduler.workloads.groups import batch_pod_groups
 from scheduler.workloads.observed_gangs import Identity, ObservedGang
-from scheduler.workloads.operators import labelled_groups, linked_groups, pod_groups
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,10 +125,10 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
     Such a gang can't be planned, so nothing else makes it smaller. A Job gets a moment to create its next pods.
     """
     identity = gang.workload.identity
-    if identity.kind not in pod_groups.KINDS:
+    if not operators.of(identity).minimum_field:
         return False
-    exists = ctx.objects(identity.kind, identity.namespace, identity.owner) is not None
-    lacks_living = identity.kind == well_known.POD_GROUP and gang.workload.missing > 0
+    exists = operators.of(identity).owner(identity, ctx.objects) is not None
+    lacks_living = operators.of(identity).native and gang.workload.missing > 0
     if not (lacks_living if exists else gang.workload.gang is None):
         return False
     ended = [pod for pod in map(ctx.known.pod_of, gang.planned) if pod is None or pod.gone]
@@ -219,12 +218,12 @@ def report_below_minimum(ctx: Context, gang: TrackedGang) -> Step[None]:
 def is_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a PodGroup runs with fewer pods than it needs, and reserves nothing for others."""
     identity = gang.workload.identity
-    if identity.kind not in pod_groups.WITH_MINIMUM or gang.plan is None or set(gang.uids) != set(gang.ranked):
+    if not operators.of(identity).has_minimum or gang.plan is None or set(gang.uids) != set(gang.ranked):
         return False
     if not all(pod.node for pod in gang.pods) or all(pod.deleting for pod in gang.pods):
         return False
     everyone = ctx.members(identity.key)
-    if labelled_groups.lacking(identity, everyone, ctx.objects):
+    if operators.of(identity).lacking(identity, everyone, ctx.objects):
         return True
     return any(pod.phase == "Failed" for pod in everyone) and is_group_gone(gang, everyone, ctx.objects)
 
@@ -244,7 +243,7 @@ def count_new(gang: TrackedGang) -> int:
 def count_lacking(ctx: Context, gang: TrackedGang) -> int:
     """Return how many pods a PodGroup lacks for its minimum."""
     everyone = ctx.members(gang.key)
-    lacking = labelled_groups.lacking(gang.workload.identity, everyone, ctx.objects)
+    lacking = operators.of(gang.workload.identity).lacking(gang.workload.identity, everyone, ctx.objects)
     return lacking or lost_without_group(gang, everyone, ctx.objects)
 
 
@@ -261,8 +260,8 @@ def lost_without_group(gang: TrackedGang, everyone: list[pods.Pod], objects: out
 
 def is_group_gone(gang: TrackedGang, everyone: list[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether pods of a gang name a PodGroup that does not exist."""
-    groups = (linked_groups.pod_group(pod, objects) for pod in everyone)
-    is_marked = gang.workload.identity.kind == well_known.MARKED_GROUP
+    groups = (batch_pod_groups.named_by(pod, objects) for pod in everyone)
+    is_marked = operators.of(gang.workload.identity).of_batch_scheduler
     return is_marked and any(group is not None and group.item is None for group in groups)
 
 
@@ -274,7 +273,7 @@ def hangs(ctx: Context, workload: ObservedGang) -> bool:
 
 def is_unwanted(ctx: Context, identity: Identity) -> bool:
     """Return whether the owner creates no pods now, as a suspended Job."""
-    return identity.kind in model_gangs.REMADE and not recreated_gangs.comes_back(ctx.view, identity)
+    return replacements.is_unwanted(identity, ctx.objects)
 
 
 def has_lost_quota(ctx: Context, workload: ObservedGang, last_pod: pods.Pod | None = None) -> bool:
@@ -338,7 +337,7 @@ def _has_substitutes(gang: TrackedGang) -> bool:
     """
     workload, planned = gang.workload, gang.planned_pods
     living = {pod.uid: pod for pod in gang.pods if not pod.gone}
-    if workload.identity.kind != well_known.JOB or len(planned) >= len(living) + workload.missing:
+    if not operators.of(workload.identity).uniform or len(planned) >= len(living) + workload.missing:
         return False
     if any(pod.deleting for pod in living.values()):
         return False
@@ -367,9 +366,7 @@ def _reserved_s(ctx: Context, gang: TrackedGang) -> float:
     """Return for how long devices are reserved; a Job backs off before it replaces a pod, and other owners do not."""
     if gang.placement is None or not gang.placement.gang.movable:
         return ctx.patience.missing_s
-    backs_off = gang.workload.identity.kind in (well_known.JOB, well_known.JOBSET) or any(
-        (pod.owner.kind, pod.owner.api_version) == identities.BATCH_JOB for pod in gang.pods
-    )
+    backs_off = replacements.backs_off(gang.workload)
     return patience.OWNER_S if backs_off else min(patience.OWNER_S, ctx.patience.missing_s or patience.OWNER_S)
 
 

@@ -9,9 +9,9 @@ from scheduler.lifecycle.actions import Decide, EvictGang, EvictPods, IndexPlan,
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import node_demand, plan_members, recreated_gangs, refused_nodes
+from scheduler.lifecycle.views import node_demand, plan_members, refused_nodes
 from scheduler.model import names, reasons
-from scheduler.workloads import plans
+from scheduler.workloads import interfaces, plans, replacements
 
 
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
@@ -180,7 +180,7 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
         yield Requeue(gang)
         return
     only_replacements = bool(gang.pods) and not any(pod.place or pod.uid in gang.ranked for pod in gang.pods)
-    ends_anyway = recreated_gangs.successors_of_ending(ctx.view, gang.workload) is recreated_gangs.Successors.UNKNOWN
+    ends_anyway = replacements.of_terminating(gang.workload, ctx.objects) is interfaces.Replacement.UNKNOWN
     yield from _mark_evicted(ctx, gang, now)
     if ends_anyway or (only_replacements and not displaced):
         yield Requeue(gang)

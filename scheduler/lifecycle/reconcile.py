@@ -15,10 +15,10 @@ from scheduler.lifecycle.phases import (
     starting_gangs,
 )
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import pins, plan_members, recreated_gangs, used_quotas
-from scheduler.workloads import identities
+from scheduler.lifecycle.views import pins, plan_members, used_quotas
+from scheduler.workloads import identities, replacements
+from scheduler.workloads.groups import batch_pod_groups
 from scheduler.workloads.observed_gangs import Identity, ObservedGang
-from scheduler.workloads.operators import batch_pod_groups
 
 STEPS: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Step[None]]] = {
     gang_phases.Incomplete: incomplete_gangs.step_incomplete,
@@ -204,7 +204,7 @@ def _has_run(gang: TrackedGang) -> bool:
 
 def _is_queued_in_vain(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether an evicted gang waits for devices although it will get no pods: it would keep these from others."""
-    return transitions.is_withdrawable(ctx, gang) and recreated_gangs.is_evicted_for_good(ctx.view, gang.workload)
+    return transitions.is_withdrawable(ctx, gang) and replacements.is_evicted_for_good(gang.workload, ctx.objects)
 
 
 def _outlives_owner(gang: TrackedGang, workload: ObservedGang) -> bool:

@@ -16,7 +16,7 @@ from scheduler.model import reasons
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
-from scheduler.workloads import observed_gangs, plans, recreated_owners
+from scheduler.workloads import observed_gangs, plans, recreated_owners, replacements
 
 
 class State(Enum):
@@ -297,7 +297,7 @@ class TrackedGang:
         self.owners = {**(self.owners if self.plan is not None else {}), **recreated_owners.owners(workload)}
         if workload.members:
             self.lone = workload.lone
-            self.renamed = workload.renamed
+            self.renamed = replacements.is_renamed(workload)
             self.last_pod = workload.members[0].pod
         differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
         if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):

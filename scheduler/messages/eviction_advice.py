@@ -12,8 +12,7 @@ from scheduler.model.causes import Cause
 from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads.groups import batch_pod_groups
 
 Reason = reasons.Reason
 
@@ -30,7 +29,7 @@ def _staying(names: Sequence[str], never: bool, by_pods: bool, until: float | No
     elif until is not None:
         why = f"its preemption delay lasts until {timestamps.timestamp(until)}"
     elif partly:
-        why += f"; a mark such as {well_known.VOLCANO_PREEMPTABLE} on some pods protects their gang's minimum"
+        why += "; a mark such as volcano.sh/preemptable on some pods protects their gang's minimum"
         why += " and all earlier ranks"
     return f"less important gangs stay ({why}): {reasons.some(names, NAMED)}"
 
@@ -134,7 +133,7 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         machine.config.preempt and any(each.pod.place for each in members),
         replace(larger, min_member=0),
     )
-    if would_evict and batch_pod_groups.is_of_volcano((each.pod for each in members[:1]), wait.objects):
+    if would_evict and batch_pod_groups.preempts_only_to_minimum((each.pod for each in members[:1]), wait.objects):
         weaker = preemptible_gangs.names(machine, larger)
         yield from [Cause("NoPreemptionAboveMinimum")] if weaker and _fits_without(machine, larger, weaker) else ()
 

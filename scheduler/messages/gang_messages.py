@@ -14,7 +14,7 @@ from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import admissions
-from scheduler.workloads import model_gangs, outlines, well_known
+from scheduler.workloads import operators, outlines
 
 EVICTIONS = {
     effects.Eviction.PREEMPTED: "it is in the way of a gang of higher priority",
@@ -141,7 +141,7 @@ def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None 
     """
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
         return "; --level-labels makes another label of the nodes a level"
-    asked = gang.workload.gang if gang and gang.workload.identity.kind == well_known.JOB else None
+    asked = gang.workload.gang if gang and operators.of(gang.workload.identity).uniform else None
     if rejection.reason is reasons.Reason.TOO_LARGE and asked and asked.minimum == asked.size > 1:
         return f"; if the pods of the Job need not start together, write {names.MIN_MEMBER} on it"
     return ""
@@ -361,11 +361,11 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
     """Say where a controller tells why it can't make the missing pods; "" where it waits itself, or there is none."""
     members = [member.pod for member in gang.workload.members if not member.pod.gone]
     held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
-    if gang.left or held_up or not members or gang.workload.identity.kind not in model_gangs.REMADE:
+    if gang.left or held_up or not members or not operators.of(gang.workload.identity).has_templates:
         return ""
-    of_jobs = " or JobCreationFailed" if gang.workload.identity.kind == well_known.JOBSET else ""
-    pause = "a Job pauses after a lost pod; " if gang.workload.identity.kind in ("Job", well_known.JOBSET) else ""
-    return f"{pause}if no more pods come, look for Events FailedCreate{of_jobs} in the namespace"
+    events = operators.of(gang.workload.identity).failure_events
+    pause = "a Job pauses after a lost pod; " if operators.of(gang.workload.identity).is_job else ""
+    return f"{pause}if no more pods come, look for Events {events} in the namespace"
 
 
 def vain_successors(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:

@@ -5,10 +5,7 @@ from collections.abc import Sequence
 from scheduler.lifecycle import missing_pods, tracked_gangs
 from scheduler.model import reasons
 from scheduler.objects import pods
-from scheduler.workloads import outlines, well_known
-from scheduler.workloads.operators import pod_groups
-
-FIELDS = {well_known.SIGS_POD_GROUP: "spec.minMember", well_known.POD_GROUP: pod_groups.MIN_COUNT}
+from scheduler.workloads import operators, outlines, well_known
 
 ROLLING_UPDATE = (
     "in a rolling update a Deployment makes further pods only when these run: "
@@ -31,7 +28,7 @@ def failed_without_group(
 def new_pods(gang: tracked_gangs.TrackedGang) -> str:
     """Say after a semicolon when the new pods of a group start that keeps the devices of lost ones; "" for none."""
     new, when = missing_pods.count_new(gang), "when the others are there"
-    if gang.workload.identity.kind != well_known.POD_GROUP:  # kube-scheduler binds no pod of its own groups before
+    if not operators.of(gang.workload.identity).native:  # kube-scheduler binds no pod of its own groups before
         when += ", or after that time"
     return f"; {reasons.counted(new, 'new pod starts', 'new pods start')} {when}" if new else ""
 
@@ -39,10 +36,10 @@ def new_pods(gang: tracked_gangs.TrackedGang) -> str:
 def remedy(gang: tracked_gangs.TrackedGang) -> str:
     """Say after a semicolon what helps where the minimum is out of date; "" for gangs of other kinds."""
     identity = gang.workload.identity
-    if identity.kind == well_known.MARKED_GROUP and gang.workload.owner.kind == "PodGroup":
+    if operators.of(identity).of_batch_scheduler and gang.workload.owner.kind == "PodGroup":
         what = f"the minimums of PodGroup {identity.namespace}/{identity.owner}"
-    elif identity.kind in FIELDS:
-        what = f"{FIELDS[identity.kind]} of {identity.where}"
+    elif field := operators.of(identity).minimum_field:
+        what = f"{field} of {identity.where}"
     else:
         return ""
     lower = f"; if no more pods will come, lower {what} (an operator that made it may undo that: then change its job)"

@@ -1,21 +1,22 @@
 """Finds Jobs that count an eviction as a failure, for want of fields that only their author can write."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 from scheduler.cluster import world
 from scheduler.objects import pods
-from scheduler.workloads.operators import job_fields
+from scheduler.workloads import operators
 from scheduler.writer import kubernetes_events
 
 
 def needed(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[kubernetes_events.Subject, str]]:
     """Yield each Job of some pods that lacks a field, with what to write."""
-    owners = dict.fromkeys((pod.namespace, pod.owner) for pod in members if pod.owner.kind == "Job")
+    owners = dict.fromkeys((pod.namespace, pod.owner) for pod in members)
     for namespace, owner in owners:
-        job: Mapping[str, Any] | None = known.store["jobs"].get((namespace, owner.name))
-        lacks = job_fields.missing(job["spec"]) if job is not None else ()
-        if lacks:
+        operator, item = (
+            operators.registry().workloads.get(owner.kind),
+            known.gangs.objects.get(owner.kind, namespace, owner.name),
+        )
+        if operator and item is not None and (lacks := operator.missing_fields(item["spec"])):
             text = (
                 f"an eviction or a drain may end this Job, or keep its pods away for minutes: add {' and '.join(lacks)}"
             )

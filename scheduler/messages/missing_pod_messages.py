@@ -4,14 +4,12 @@ from dataclasses import replace
 
 from scheduler.lifecycle import missing_pods
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import podless_groups
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import recreated_gangs, unbound_pods, used_quotas
+from scheduler.lifecycle.views import unbound_pods, used_quotas
 from scheduler.messages import gang_messages, group_minimums
 from scheduler.model import reasons
 from scheduler.model.levels import HOSTNAME
-from scheduler.workloads import identities, kueue_domains, well_known
-from scheduler.workloads.operators import jobsets, labelled_groups
+from scheduler.workloads import kueue_domains, operators
 
 NAMED = 3
 """Gangs that a sentence about a quota names."""
@@ -23,7 +21,9 @@ def incomplete(ctx: Context, gang: TrackedGang) -> str:
     if gang.workload.missing and not why:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
         why = why or _clause(
-            labelled_groups.disagreement(gang.workload, ctx.objects) or held_up(ctx, gang) or gang_messages.unmade(gang)
+            operators.of(gang.workload.identity).disagreement(gang.workload, ctx.objects)
+            or held_up(ctx, gang)
+            or gang_messages.unmade(gang)
         )
     kept = "; devices are kept for it meanwhile" if gang.reserver and gang.placement is not None else ""
     return (why or _clause(gang_messages.without_group(gang))) + kept
@@ -59,12 +59,12 @@ def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: fl
 def below_minimum(ctx: Context, gang: TrackedGang) -> str:
     """Say that a PodGroup runs with fewer pods than it needs."""
     everyone = ctx.members(gang.key)
-    lacking = labelled_groups.lacking(gang.workload.identity, everyone, ctx.objects)
+    lacking = operators.of(gang.workload.identity).lacking(gang.workload.identity, everyone, ctx.objects)
     if not lacking:
         return group_minimums.failed_without_group(gang, everyone, ctx.objects)
     living = sum(not pod.gone for pod in everyone)
     text = f"the gang runs with {living} of {living + lacking} pods; more join it when they are made"
-    return text + podless_groups.advice(ctx.known, gang.workload)
+    return text + _never_created(ctx, gang)
 
 
 def ending(ctx: Context, gang: TrackedGang) -> str:
@@ -72,7 +72,7 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
     identity = gang.workload.identity
     left = [pod for pod in gang.pods if pod.node and not pod.gone]
     stays = [pod for pod in left if not pod.deleting]
-    if stays and ctx.objects(identity.kind, identity.namespace, identity.owner) is None:
+    if stays and operators.of(identity).owner(identity, ctx.objects) is None:
         return f"the gang runs on without {identity.where}, which is gone"
     if stays:
         return (
@@ -80,7 +80,7 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
             "which keeps its devices until somebody does"
         )
     holders = reasons.counted(sum(bool(pod.claims) for pod in left), "pod still has its", "pods still have their")
-    why = recreated_gangs.stopped_by(ctx.view, identity)
+    why = operators.of(identity).stopped_by(identity, ctx.objects)
     why = why or ("it has lost its quota in Kueue" if missing_pods.has_lost_quota(ctx, gang.workload) else "")
     return f"the gang ends: {holders} devices{why and f'; {why}'}"
 
@@ -94,23 +94,24 @@ def kept_places(ctx: Context, gang: TrackedGang) -> str:
 
 def remedy(ctx: Context, gang: TrackedGang) -> str:
     """Say after a semicolon what helps a PodGroup that lacks pods; "" for gangs of other kinds."""
-    return podless_groups.advice(ctx.known, gang.workload) or group_minimums.remedy(gang)
+    return _never_created(ctx, gang) or group_minimums.remedy(gang)
+
+
+def _never_created(ctx: Context, gang: TrackedGang) -> str:
+    return "".join(each.missing_pods_advice(gang.workload.identity, ctx.objects) for each in operators.registry().all)
 
 
 def held_up(ctx: Context, gang: TrackedGang) -> str:
-    """Say what keeps a JobSet or a LeaderWorkerSet from creating the pods that a gang lacks; "" for nothing known."""
+    """Say what keeps an owner from creating the pods that a gang lacks; "" for nothing known."""
     identity = gang.workload.identity
-    text = recreated_gangs.suspended_job(ctx.view, identity) or recreated_gangs.scaled_workers(ctx.view, identity)
+    text = operators.of(identity).obstacle(identity, ctx.objects)
     return text or former_pods(ctx, gang)
 
 
 def former_pods(ctx: Context, gang: TrackedGang) -> str:
     """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""
-    identity = identities.base(gang.workload.identity)
-    if identity.kind != well_known.JOBSET or not gang.workload.missing:
-        return ""
-    item = ctx.objects(identity.kind, identity.namespace, identity.owner)
-    former = jobsets.former(ctx.all_stages(gang), item["metadata"].get("uid", "")) if item else []
+    identity = gang.workload.identity
+    former = operators.of(identity).former_pods(identity, ctx.objects) if gang.workload.missing else []
     return gang_messages.former_pods(former) + ctx.overdue.text(former)
 
 
@@ -123,15 +124,8 @@ def blocked_names(ctx: Context, gang: TrackedGang) -> str:
 
 def failed_leaders(ctx: Context, gang: TrackedGang) -> str:
     """Say after a semicolon which failed leader may keep a JobSet from creating followers; "" for none."""
-    first, follower = identities.base(gang.workload.identity), next(iter(gang.pods), gang.last_pod)
-    if first.kind != well_known.JOBSET or first.key == gang.key or follower is None:
-        return ""
-    item = ctx.objects(first.kind, first.namespace, first.owner)
-    failed = jobsets.failed_leaders(item, ctx.all_stages(gang), follower) if item else []
-    if not failed:
-        return ""
-    rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
-    return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}"
+    identity, follower = gang.workload.identity, next(iter(gang.pods), gang.last_pod)
+    return operators.of(identity).follower_advice(identity, follower, ctx.objects) if follower else ""
 
 
 def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:

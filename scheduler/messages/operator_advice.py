@@ -9,8 +9,7 @@ from scheduler.model.causes import Cause
 from scheduler.node_rules import assigned_domains
 from scheduler.objects import pods
 from scheduler.snapshot import admissions
-from scheduler.workloads import kueue_domains, well_known
-from scheduler.workloads.operators import labelled_groups
+from scheduler.workloads import kueue_domains, operators
 
 wording.define(
     IdleSparkDrivers=lambda domain, count: (
@@ -24,7 +23,11 @@ wording.define(
 
 def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
     """Return why more pods have to start together than their group asks for."""
-    return () if wait.planned else wording.note(labelled_groups.executors_text(wait.workload))
+    return (
+        ()
+        if wait.planned
+        else wording.note("".join(each.minimum_advice(wait.workload) for each in operators.registry().all))
+    )
 
 
 def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
@@ -50,7 +53,7 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     if refusal.permanent or wait.refusal.ends_soon or not (of_gpus or refusal.reason in device_holders.CPU_OR_MEMORY):
         return
     members = (each.pod for each in wait.workload.members)
-    executor = next((pod for pod in members if pod.labels.get(well_known.SPARK_ROLE) == "executor"), None)
+    executor = next((pod for pod in members if any(each.is_executor(pod) for each in operators.registry().all)), None)
     if executor is None or (there := admissions.rows_of(fleet, refusal.nearest)) is None:
         return
     usable = admissions.admitted(fleet, executor.nodes).lasting[there]
@@ -65,29 +68,14 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
 
 @waits.when(device_holders.LACKING)
 def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
-    """Yield that older replicas of a LeaderWorkerSet have GPUs while an updated one waits; the last are updated first."""
-    own = next((member.pod for member in wait.workload.members), None)
-    if own is None or wait.workload.identity.kind != well_known.LWS or wait.refusal.ends_soon:
-        return
-
-    def is_older(pod: pods.Pod) -> bool:
-        runs = pod.namespace == own.namespace and pod.node and pod.claims and not (pod.gone or pod.deleting)
-        differs = pod.labels.get(well_known.LWS_REVISION) != own.labels.get(well_known.LWS_REVISION)
-        return bool(runs) and differs and _replica(pod) < _replica(own)
-
-    if any(map(is_older, wait.known.indexed.with_label(well_known.LWS_NAME, wait.workload.identity.owner))):
+    """Yield that replicas of an older revision have GPUs while an updated one waits."""
+    if not wait.refusal.ends_soon and operators.of(wait.workload.identity).has_older_replicas(
+        wait.workload, wait.known.gangs.objects
+    ):
         yield Cause("OlderReplicas")
 
 
-def _replica(pod: pods.Pod) -> int:
-    number = pod.labels.get(well_known.LWS_GROUP, "")
-    return int(number) if number.isdecimal() else 0
-
-
 def _is_idle_driver(known: world.World, pod: pods.Pod) -> bool:
-    """Return whether a pod is a driver of Spark that stays, and no other pod of its application has a place."""
-    if pod.labels.get(well_known.SPARK_ROLE) != "driver" or pod.gone or pod.deleting:
-        return False
-    own = known.indexed.with_label(well_known.SPARK_APPLICATION, pod.labels.get(well_known.SPARK_APPLICATION, ""))
-    others = (each for each in own if each.namespace == pod.namespace and each.uid != pod.uid)
-    return not any(known.node_of(each) and not each.gone for each in others)
+    """Return whether a pod is a driver that stays, and none of its executors has a node."""
+    created = (each.executors(pod, known.gangs.objects) for each in operators.registry().all)
+    return any(own is not None and not any(known.node_of(each) and not each.gone for each in own) for own in created)

@@ -183,15 +183,6 @@ def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(f"annotation {key[:80]} is not read by Muster{_meant(key)}" for key in _strange(annotations))
 
 
-def unread_shares(annotations: Mapping[str, str], scheduler: str | None) -> tuple[str, ...]:
-    """Return a sentence for each annotation that asks KAI for a part of a GPU, unless KAI is the pod's scheduler."""
-    return tuple(
-        f"annotation {key} gives no share of a GPU without KAI; ask for one in capacity.requests of a claim"
-        for key in names.KAI_SHARES
-        if key in annotations and scheduler not in names.KAI_SCHEDULERS
-    )
-
-
 def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:
     """Return a fault for each annotation or label that is nearly one that Muster reads.
 

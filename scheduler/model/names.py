@@ -28,41 +28,7 @@ EXPECTED_S = "muster.dev/expected-seconds"
 PREEMPTIBLE = "muster.dev/preemptible"
 CHECKPOINT = "muster.dev/last-checkpoint"
 
-# How pods name their gang for other projects, where the webhook has to know it too.
-JOBSET_NAME = "jobset.sigs.k8s.io/jobset-name"
-SIGS_GROUP = "scheduling.x-k8s.io/pod-group"
-TASK_GROUP = "yunikorn.apache.org/task-group-name"
-TASK_GROUPS = "yunikorn.apache.org/task-groups"
-COUNTED_GROUPS = (
-    "pod-group.scheduling.sigs.k8s.io/name",
-    "pod-group.scheduling.x-k8s.io/name",
-    "pod-group.scheduling.sigs.k8s.io",
-    "gang.scheduling.koordinator.sh/name",
-    "armadaproject.io/gangId",
-)
-"""Of early coscheduling, Koordinator and Armada, whose pods may also say how many the group needs."""
-
-VOLCANO_GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name")
-KAI_GROUP = "pod-group-name"
-KAI_QUEUE, VOLCANO_QUEUE = "kai.scheduler/queue", "scheduling.volcano.sh/queue-name"
-YUNIKORN_QUEUE = "yunikorn.apache.org/queue"
-KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE = "kai.scheduler/preemptibility", "volcano.sh/preemptable"
-VOLCANO_COOLDOWN = "volcano.sh/cooldown-time"
-"""Label or annotation of pods: for how long after its start a pod is not evicted for others."""
-KAI_MIN_MEMBER = "kai.scheduler/batch-min-member"
-"""Annotation of a Job: with so many pods it starts."""
-KAI_DELAY, KAI_STALENESS = "kai.scheduler/preemption-delay", "kai.scheduler/staleness-grace-period"
-BATCH_WISHES = (KAI_QUEUE, VOLCANO_QUEUE, KAI_PREEMPTIBILITY, VOLCANO_PREEMPTABLE, KAI_DELAY, KAI_STALENESS)
-"""The labels and annotations for KAI and Volcano that Muster follows."""
-KAI_SHARES = ("gpu-fraction", "gpu-memory")
-"""Annotations by which a pod asks KAI for a part of a GPU. Such a pod names no resource and no claim."""
 KAI_SCHEDULERS = ("kai-scheduler", "runai-scheduler")
-"""The schedulers that read them."""
-
-GROUPED = frozenset(
-    {GANG_NAME, JOBSET_NAME, SIGS_GROUP, TASK_GROUP, TASK_GROUPS, KAI_GROUP, *VOLCANO_GROUPS, *COUNTED_GROUPS}
-)
-"""Labels and annotations of which a pod without claims has one if it may have to wait for its gang."""
 
 TENANT = "muster.dev/tenant"
 """Label of namespaces, workloads and pods; a pod without one is of its namespace's tenant, else of the namespace's name."""

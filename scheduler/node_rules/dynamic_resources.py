@@ -16,7 +16,7 @@ from scheduler.cluster import fleet, ownership, shared_claims, subscriptions, wo
 from scheduler.model import causes, gangs, node_admission, requests
 from scheduler.node_rules import framework
 from scheduler.objects import claims, pods, volumes
-from scheduler.workloads import observed_gangs, outlines, roles
+from scheduler.workloads import observed_gangs, outlines, roles, well_known
 
 MAX_CONSUMERS = 256
 """Entries that the API server takes in ``status.reservedFor`` of a claim."""
@@ -185,7 +185,7 @@ def _late(
 def _reserving(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
     """Yield the claims that a pod names and is a consumer of: one that its PodGroup lists is reserved for the group."""
     named = [ref for ref in pod.claims if not ref.template]
-    group = known.store["podgroups"].get((pod.namespace, pod.group)) if named and pod.group else None
+    group = known.gangs.objects.get(well_known.POD_GROUP, pod.namespace, pod.group) if named and pod.group else None
     listed = ((group or {}).get("spec") or {}).get("resourceClaims") or ()
     of_group = {(entry.get("name"), entry.get("resourceClaimName")) for entry in listed}
     own = (known.claim(pod.namespace, ref.claim) for ref in named if (ref.name, ref.claim) not in of_group)

@@ -23,7 +23,7 @@ class Context:
 
     known: world.World
     compiled: fleet.Compiled
-    objects: outlines.Objects = outlines.nothing
+    objects: outlines.Objects = outlines.NOTHING
     templates: Mapping[str, pods.Pod] | None = None
 
 

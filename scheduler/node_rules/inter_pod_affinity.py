@@ -15,7 +15,7 @@ from scheduler.model import gangs, levels, node_admission
 from scheduler.model.causes import Source
 from scheduler.node_rules import framework
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads import observed_gangs, operators
 
 Requirement = node_admission.Requirement
 Term = pod_spreading.AffinityTerm
@@ -29,15 +29,8 @@ SPREAD_WEIGHT = 100
 DRAWN = "its podAffinity"
 """Begins the reason of a requirement to run beside other pods."""
 
-EXCLUSIVE = {
-    well_known.LWS_GROUP_KEY: (well_known.LWS_EXCLUSIVE, well_known.LWS, "group"),
-    well_known.LWS_SUBGROUP: (well_known.LWS_SUBGROUP_EXCLUSIVE, well_known.LWS, "subgroup"),
-    well_known.JOBSET_JOB_KEY: (well_known.JOBSET_EXCLUSIVE, well_known.JOBSET, "Job"),
-}
-"""By the label that a controller selects for exclusive placement: the annotation that asks for it, its kind, and the unit.
-
-The label's value is a hash, and users have written only the annotation.
-"""
+EXCLUSIVE = {key: rule for each in operators.registry().all for key, rule in each.exclusive_labels.items()}
+"""The value of such a label is a hash, and users have written only the annotation."""
 
 
 class InterPodAffinity(framework.NodeRule):

@@ -11,8 +11,7 @@ from scheduler.cluster import fleet, world
 from scheduler.model import gangs
 from scheduler.node_rules import assigned_domains, framework, inter_pod_affinity
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import leader_worker_sets
+from scheduler.workloads import observed_gangs, operators
 from scheduler.workloads.roles import RUNS
 
 
@@ -103,7 +102,11 @@ def companions(
     """Yield node labels, each with roles that have to share one value of it; `foreseen` pods are templates."""
     for role, members in by_role.items():
         pod = members[0]
-        terms = [term for term in pod.affinity if not (term.apart or leader_worker_sets.of_subgroup(term))]
+        terms = [
+            term
+            for term in pod.affinity
+            if not (term.apart or any(each.is_subgroup_term(term) for each in operators.registry().all))
+        ]
         if not terms or inter_pod_affinity.is_drawn(pod, known):
             continue
         near = {
@@ -122,7 +125,7 @@ def separable(by_role: Mapping[str, Sequence[pods.Pod]]) -> Iterator[tuple[str, 
 
 
 def _subgroups(members: Sequence[pods.Pod]) -> set[str]:
-    return {pod.labels[well_known.LWS_SUBGROUP] for pod in members if well_known.LWS_SUBGROUP in pod.labels}
+    return {name for each in operators.registry().all for name in map(each.subgroup, members) if name is not None}
 
 
 def pods_by_role(

@@ -42,7 +42,7 @@ RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
 """Fields of a pod's spec that say where it may run."""
 
 OF_WORKLOAD = (
-    names.JOBSET_NAME,
+    "jobset.sigs.k8s.io/jobset-name",
     "jobset.sigs.k8s.io/jobset-uid",
     "leaderworkerset.sigs.k8s.io/group-key",
     "training.kubeflow.org/job-name",

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review, extender_messages
 from scheduler.model import names
-from scheduler.model.annotations import Contradiction, misspelt, read, unread, unread_shares
+from scheduler.model.annotations import Contradiction, misspelt, read, unread
 from scheduler.web.pod_rules import (
     extended_claims,
     former_places,
@@ -27,11 +27,13 @@ from scheduler.web.pod_rules import (
     model_servers,
     pinned_spreads,
 )
+from scheduler.workloads import operators
+from scheduler.workloads.groups import unread_keys
 
 CLAIM = "ResourceClaim"
 TEMPLATE = "ResourceClaimTemplate"
 
-GROUPED = names.GROUPED
+GROUPED = operators.registry().grouping_keys
 """Only pods with one of these are read whole for their gang, if they have no claims: all others are to cost nothing."""
 
 Operation = dict[str, Any]
@@ -169,7 +171,7 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
     verdict = judged(known, asked.namespace, pod, whole, trace)
     if verdict.denied:
         return admission_review.denied(asked.uid, verdict.denied), verdict
-    if shares := unread_shares(pod.metadata.annotations or {}, pod.spec.scheduler_name):
+    if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
     return admission_review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
 

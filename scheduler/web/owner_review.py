@@ -12,17 +12,18 @@ from dataclasses import dataclass
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review
 from scheduler.model import names
-from scheduler.model.annotations import Contradiction, misspelt, read, unread, unread_shares
+from scheduler.model.annotations import Contradiction, misspelt, read, unread
 from scheduler.web import admission
 from scheduler.web.pod_rules import idle_annotations
-from scheduler.workloads.operators import job_fields
+from scheduler.workloads import interfaces, operators
+from scheduler.workloads.groups import unread_keys
 
 Notes = dict[str, str]
 
 ANNOTATIONS, LABELS = "annotations", "labels"
 
-JOBS = ("Job", "CronJob", "JobSet")
-"""Kinds of objects that are Jobs, or have templates of some."""
+REVIEWERS = {kind: each for each in operators.registry().workloads.values() for kind in each.reviewed_kinds}
+"""The operators of objects that are Jobs, or have templates of some."""
 
 UNWATCHED = ("Deployment", "StatefulSet", "CronJob")
 """Kinds whose own labels and annotations the scheduler does not read."""
@@ -62,12 +63,12 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
     unread_notes = dict.fromkeys(
         text for _, metadata in _metadata(item) for text in unread(_map(metadata, ANNOTATIONS))
     )
-    advice = dict.fromkeys(_advice(item)) if new and asked.kind.kind in JOBS else ()
+    advice = dict.fromkeys(_advice(item, REVIEWERS[asked.kind.kind])) if new and asked.kind.kind in REVIEWERS else ()
     lost = _lost_marks(item) if asked.kind.kind in UNWATCHED else ()
     shares = dict.fromkeys(
         text
         for pod in _templates(item, "", {})
-        for text in unread_shares(pod.annotations, pod.spec.get("schedulerName"))
+        for text in unread_keys.on_template(pod.annotations, pod.spec.get("schedulerName"))
     )
     # To refuse a change may keep a controller from its work.
     warnings = (*problems, *shares, *unread_notes, *lost, *advice)
@@ -97,20 +98,21 @@ def _lost_marks(item: JsonObject) -> Iterator[str]:
     """Yield the marks for Volcano or KAI that an object has and its templates lack: KAI would read them there."""
     own, *inner = (_map(metadata, LABELS) | _map(metadata, ANNOTATIONS) for _, metadata in _metadata(item))
     if any(template.may_have_devices for template in _templates(item, "", {})):
-        lost = (key for key in names.BATCH_WISHES if key in own and not any(key in each for each in inner))
+        keys = sorted(key for each in operators.registry().schedulers for key in each.owner_keys)
+        lost = (key for key in keys if key in own and not any(key in each for each in inner))
         yield from (f"Muster does not read {key} here: write it on the pod template" for key in lost)
 
 
-def _advice(item: JsonObject) -> Iterator[str]:
+def _advice(item: JsonObject, operator: interfaces.WorkloadOperator) -> Iterator[str]:
     """Yield what the Jobs in an object lack that may have devices."""
     spec = item.get("spec")
     template = spec.get("template") if isinstance(spec, dict) else None
     if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
         if any(pod.may_have_devices for pod in _templates(item, "", {})):
-            yield from (f"evictions may end this Job: add {field}" for field in job_fields.missing(item["spec"]))
+            yield from (f"evictions may end this Job: add {field}" for field in operator.missing_fields(item["spec"]))
         return
     for _, part in _parts(item):
-        yield from _advice(part)
+        yield from _advice(part, operator)
 
 
 def _place(where: str, place: str) -> str:

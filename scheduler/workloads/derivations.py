@@ -8,16 +8,20 @@ Ungating and binding a pod are real changes: ranks, minimums and stages depend o
 """
 
 import dataclasses
+import functools
 import operator
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, recognition
+from scheduler.workloads import observed_gangs, outlines, recognition
 
-Lookup = Callable[..., Any]
-"""An argument of `recognition.recognize` after the pods. It returns a value that nobody changes, or raises ValueError."""
+Lookup = Any
+"""An argument of `recognition.recognize` after the pods: `outlines.Objects`, or a function.
+
+Each call of it returns a value that nobody changes, or raises ValueError.
+"""
 
 _without_status = operator.attrgetter(
     *(each.name for each in dataclasses.fields(pods.Pod) if each.name not in pods.STATUS)
@@ -25,11 +29,22 @@ _without_status = operator.attrgetter(
 
 
 class _Read(NamedTuple):
-    """One call of a lookup, given by its position."""
+    """One call of a lookup, given by its position and the name of the method."""
 
     lookup: int
+    method: str
     args: tuple[Any, ...]
     answer: object
+
+
+class _RecordedObjects(outlines.Objects):
+    """Has a recording function in the place of every method, also of those that are added later."""
+
+    def __init__(self, recording: Callable[[str], Callable[..., Any]]) -> None:
+        self._recording = functools.cache(recording)
+
+    def __getattribute__(self, name: str) -> Any:
+        return super().__getattribute__(name) if name.startswith("_") else self._recording(name)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -56,21 +71,25 @@ def derive(identity: observed_gangs.Identity, members: Sequence[pods.Pod], looku
     """Recognise a gang, and record each distinct call of a lookup in order."""
     reads: dict[Hashable, _Read] = {}
 
-    def recording(position: int, lookup: Lookup) -> Lookup:
+    def recording(position: int, method: str) -> Callable[..., Any]:
+        lookup = getattr(lookups[position], method)
+
         def call(*args: Any) -> Any:
-            key = position, *[arg if isinstance(arg, str) else id(arg) for arg in args]  # a pod has no hash
+            key = position, method, *[arg if isinstance(arg, str) else id(arg) for arg in args]  # a pod has no hash
             try:
                 answer = lookup(*args)
             except ValueError as error:
-                reads.setdefault(key, _Read(position, args, _comparable(error)))
+                reads.setdefault(key, _Read(position, method, args, _comparable(error)))
                 raise
             if key not in reads:
-                reads[key] = _Read(position, args, answer)
+                reads[key] = _Read(position, method, args, answer)
             return answer
 
         return call
 
-    stages = recognition.recognize(identity, members, *(recording(*each) for each in enumerate(lookups)))
+    objects: Lookup = _RecordedObjects(functools.partial(recording, 0))
+    functions = (recording(position, "__call__") for position in range(1, len(lookups)))
+    stages = recognition.recognize(identity, members, objects, *functions)
     return Derivation(identity, members, tuple(reads.values()), stages)
 
 
@@ -91,7 +110,7 @@ def reuse(
     if updated:
         newer = {id(old): new for old, new in updated}
         reads = [read._replace(args=tuple(newer.get(id(arg), arg) for arg in read.args)) for read in reads]
-    if any(_answer(lookups[read.lookup], read.args) != read.answer for read in reads):
+    if any(_answer(getattr(lookups[read.lookup], read.method), read.args) != read.answer for read in reads):
         return None
     if not updated:
         return before

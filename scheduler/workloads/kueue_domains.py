@@ -39,7 +39,7 @@ def assigned(
         It has too few places, or too many where that can't be.
     """
     for name, sets in _by_pod_set(gang_roles).items():
-        item = objects(well_known.WORKLOAD, *name)
+        item = objects.get(well_known.WORKLOAD, *name)
         if item is None:
             continue
         where = f"Workload {'/'.join(name)}"
@@ -207,7 +207,7 @@ def count_of_places(pod: pods.Pod, objects: outlines.Objects) -> int:
 def _pod_sets(pod: pods.Pod, objects: outlines.Objects) -> Sequence[JsonObject]:
     """Return what Kueue has assigned to each pod set of a pod's Workload."""
     name = pod.annotations.get(well_known.KUEUE_WORKLOAD)
-    return _assigned_sets(objects(well_known.WORKLOAD, pod.namespace, name) if name else None)
+    return _assigned_sets(objects.get(well_known.WORKLOAD, pod.namespace, name) if name else None)
 
 
 def _assigned_sets(item: JsonObject | None) -> Sequence[JsonObject]:

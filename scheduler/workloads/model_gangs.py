@@ -7,13 +7,10 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs, names, reasons
 from scheduler.objects import pods
-from scheduler.workloads import identities, outlines, roles, templates, topology_requests, well_known
-from scheduler.workloads.operators import batch_pod_groups, group_rules
+from scheduler.workloads import identities, operators, outlines, roles, templates, topology_requests, well_known
+from scheduler.workloads.groups import batch_pod_groups, group_rules
 
 Constraint = gangs.TopologyConstraint
-
-REMADE = ("JobSet", "Job", "LeaderWorkerSet")
-"""Owners of these kinds recreate their pods. Of other gangs, pods with an owner count as recreated."""
 
 
 def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> gangs.Gang | None:
@@ -51,7 +48,8 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
-        movable=outline.identity.kind in REMADE or all(pod.owner.uid and not _has_state(pod) for pod in members),
+        movable=operators.of(outline.identity).has_templates
+        or all(pod.owner.uid and not _has_state(pod) for pod in members),
     )
     return _described(shape, outline, members, everyone, objects, gang_roles)
 
@@ -111,7 +109,7 @@ def _described(
         expected_s=next(filter(None, (each.expected_s for each in everyone)), 0.0),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
-        serves=outline.identity.kind == well_known.LWS or {pod.owner.kind for pod in members} == {"ReplicaSet"},
+        serves=operators.of(outline.identity).serves or {pod.owner.kind for pod in members} == {"ReplicaSet"},
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
@@ -119,7 +117,7 @@ def _described(
 
 
 def with_standing(
-    gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects = lambda *_: None
+    gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects = outlines.NOTHING
 ) -> gangs.Gang:
     """Return a gang that was made from its running pods with what its owner and its other pods say of evictions.
 
@@ -198,8 +196,7 @@ def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least:
 
 
 def _has_state(pod: pods.Pod) -> bool:
-    """Return whether a job ends with a pod, or forgets what it did: the head of a RayJob."""
-    return (pod.labels.get(well_known.RAY_OWNER), pod.labels.get(well_known.RAY_NODE)) == ("RayJob", "head")
+    return any(operator.is_irreplaceable(pod) for operator in operators.registry().all)
 
 
 def _balances(members: Sequence[pods.Pod]) -> tuple[gangs.Balance, ...]:
@@ -314,7 +311,7 @@ def _minimum(
     """Return how many pods have to be placed for the gang to start, 0 for all; the owner is the first of `everyone`."""
     size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
     on_pods = any(role.own_minimum for role in gang_roles)
-    by_role = on_pods or (outline.identity.kind == well_known.JOBSET and any(part.least for part in outline.parts))
+    by_role = on_pods or (operators.of(outline.identity).role_minimums and any(part.least for part in outline.parts))
     wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
     most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole

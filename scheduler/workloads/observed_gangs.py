@@ -6,9 +6,6 @@ from dataclasses import dataclass, replace
 from scheduler.model import gangs
 from scheduler.objects import pods
 
-NAMING = ("StatefulSet", "PyTorchJob", "TFJob", "MPIJob", "JAXJob", "XGBoostJob", "PaddleJob")
-"""Kinds of owners that make a lost pod again under its name; others, as ReplicaSets and RayClusters, give it a new one."""
-
 
 def called(kind: str, namespace: str, name: str) -> str:
     """Return an object as users call it: both kinds of PodGroup have one name."""
@@ -24,9 +21,7 @@ class Identity:
     name : str
         Name of the GangPlacement: ``jobset-x``, ``job-x``, ``lws-x-0``, ``podgroup-x``, ``gang-x``, ``pod-x``.
     kind : str
-        ``JobSet``, ``Job``, ``LeaderWorkerSet``, ``PodGroup``, ``CompositePodGroup``, ``SigsPodGroup``
-        (scheduling.x-k8s.io), ``KueuePodGroup``, ``Group`` (of another scheduler), ``Annotated``, ``Pod``,
-        ``Workload`` (a prebuilt one of Kueue without its job).
+        That of its operator, see `operators.of`.
     owner : str
         Name of the object that describes the gang (the JobSet, say).
     """
@@ -172,12 +167,6 @@ class ObservedGang:
         """Return whether it is one pod of its own with one claim at most, whose plan is written without a record."""
         pods = [member.pod for member in self.members]
         return self.identity.kind == "Pod" and len(pods) == 1 and len(pods[0].claims) <= 1
-
-    @property
-    def renamed(self) -> bool:
-        """Return whether it is a single pod in whose place its owner makes one with another name: another gang."""
-        owners = {member.pod.owner.kind for member in self.members} - {""}
-        return self.identity.kind == "Pod" and not owners <= {*NAMING}
 
     @property
     def evicted(self) -> str:

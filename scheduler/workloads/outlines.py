@@ -1,17 +1,15 @@
 """What an owner object says about a gang, before the pods' requests are known."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import gangs
 from scheduler.model.annotations import MAX_PODS
 from scheduler.objects import pods, tenants
-from scheduler.workloads import observed_gangs, well_known
-
-Objects = Callable[[str, str, str], JsonObject | None]
-"""Looks an object up by kind (the names in `marks`), namespace and name, as the API has it; None if it is not there."""
+from scheduler.workloads import observed_gangs, watched_kinds, well_known
 
 Turn = tuple[int, bool, bool]
 """Orders the pods of a group: the highest priority first, then those that lead others, then those that are protected."""
@@ -23,8 +21,71 @@ END_UPDATE = "delete the older ReplicaSet; strategy Recreate avoids this"
 """The remedy where a Deployment is updated before its gang has started."""
 
 
-def nothing(kind: str, namespace: str, name: str) -> None:
-    """Find no object."""
+class Objects:
+    """All that operators may read of the cluster besides the pods of a gang. This base class is an empty cluster."""
+
+    def get(self, kind: str, namespace: str, name: str) -> JsonObject | None:
+        """Return an object of a `WatchedKind.kind`, a PriorityClass, or a Workload of Kueue; None if there is none."""
+        return None
+
+    def projected(self, kind: watched_kinds.WatchedKind[watched_kinds.Value], name: str) -> watched_kinds.Value | None:
+        """Return what the mirror keeps of a cluster-scoped object."""
+        return None
+
+    def labelled(self, kind: watched_kinds.WatchedKind[JsonObject], namespace: str, value: str) -> Sequence[JsonObject]:
+        """Return the objects whose `WatchedKind.label` has a value."""
+        return ()
+
+    def is_watched(self, kind: watched_kinds.WatchedKind[Any]) -> bool:
+        """Return whether the cluster serves a kind, and Muster may watch it."""
+        return False
+
+    def namespace_labels(self, name: str) -> Mapping[str, str]:
+        """Return the labels of a namespace."""
+        return {}
+
+    def ordinals(self, namespace: str, name: str) -> range | None:
+        """Return the ordinals of the pods that a StatefulSet wants; None if StatefulSets can't be watched."""
+        return None
+
+    def tiers(self) -> Collection[tuple[int, str]]:
+        """Return the number and name of each network tier that another scheduler's objects describe."""
+        return ()
+
+    def is_level(self, name: str) -> bool:
+        """Return whether a name or node label is a level of the cluster's topology."""
+        return False
+
+    def has_quota(self, tenant: str) -> bool:
+        """Return whether the quotas name a tenant."""
+        return False
+
+    def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
+        """Return the pods of all stages of a gang, by the identity of its first stage."""
+        return ()
+
+    def pods_with_label(self, label: str, value: str) -> Iterable[pods.Pod]:
+        """Return the pods of all namespaces that have a label with a value."""
+        return ()
+
+    def pods_naming(self, namespace: str, group: str) -> Sequence[pods.Pod]:
+        """Return all pods that name a group of another scheduler, whichever gang they are in."""
+        return ()
+
+    def gangs_sharing(self, namespace: str, group: str) -> Sequence[Sequence[pods.Pod]]:
+        """Return the pods of a group by gang, if they are in several; `group` is a `group_rules.key_of`."""
+        return ()
+
+    def admitted_pods(self, namespace: str, uid: str) -> int:
+        """Return for how many pods an elastic job has quota in Kueue; 0 for any other job."""
+        return 0
+
+    def has_standalone_pod(self, namespace: str, group: str) -> bool:
+        """Return whether Kueue counts a pod in a pod group that Muster places alone."""
+        return False
+
+
+NOTHING = Objects()
 
 
 class NotYet(ValueError):
@@ -217,7 +278,7 @@ def required(objects: Objects, kind: str, namespace: str, name: str) -> JsonObje
     NotYet
         It has not been seen.
     """
-    item = objects(kind, namespace, name)
+    item = objects.get(kind, namespace, name)
     if item is None:
         raise NotYet(observed_gangs.called(kind, namespace, name))
     return item
@@ -251,6 +312,16 @@ def asks_alike(later: JsonObject, first: JsonObject) -> bool:
 def same_nodes(template: JsonObject, other: JsonObject) -> bool:
     """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
     return _pod_of(template).nodes == _pod_of(other).nodes
+
+
+def gets_claims(template: JsonObject, claimed: Container[str]) -> bool:
+    """Return whether the pods of a template have claims once the webhook has seen them."""
+    spec = template.get("spec") or {}
+    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    amounts = (
+        (each.get("resources") or {}).get(field) or () for each in containers for field in ("limits", "requests")
+    )
+    return bool(spec.get("resourceClaims")) or any(name in claimed for names in amounts for name in names)
 
 
 def _pod_of(template: JsonObject) -> pods.Pod:
@@ -328,7 +399,7 @@ def has_succeeded(pod: pods.Pod) -> bool:
 
     One that is being deleted has not: kubelets call it Succeeded too if its containers heed the signal and exit with 0. What
     a Job counts all the same, its status says before the pod is gone. Nor has a pod of a service: it exits in that way when
-    its node shuts down, and a ReplicaSet leaves it beside its successor.
+    its node shuts down, and a ReplicaSet leaves it beside its replacement.
     """
     return pod.phase == "Succeeded" and not pod.deleting and pod.owner.kind not in well_known.REPLACING
 
@@ -368,4 +439,4 @@ def updated_deployment(members: Iterable[pods.Pod]) -> str:
 
 def tenant(objects: Objects, namespace: str, pod: str = "", owner: str = "") -> str:
     """Return the tenant of a pod in a namespace; `pod` and `owner` are those that it and its owner name."""
-    return tenants.of(namespace, labels(objects(well_known.NAMESPACE, "", namespace) or {}), pod, owner)
+    return tenants.of(namespace, objects.namespace_labels(namespace), pod, owner)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from scheduler.objects import pods
 from scheduler.workloads import outlines, well_known
-from scheduler.workloads.operators import group_rules
+from scheduler.workloads.groups import group_rules
 
 
 def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
@@ -24,7 +24,7 @@ def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: o
     groups = sorted({(pod.namespace, pod.group) for pod in waiting if pod.group})
     living = [(pod.namespace, pod.group) for pod in members if not pod.finished] if groups else []
     for group in groups:
-        least = outlines.gang_rule(objects(well_known.POD_GROUP, *group) or {}).get("minCount") or 0
+        least = outlines.gang_rule(objects.get(well_known.POD_GROUP, *group) or {}).get("minCount") or 0
         has = living.count(group) + len(group_rules.beside(*group, members, objects))
         if has < least:
             return (

@@ -8,7 +8,7 @@ its pods exist, also where a smaller number may start: then controllers are stil
 """
 
 import itertools
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.common import bad_input
@@ -20,41 +20,18 @@ from scheduler.workloads import (
     kueue_domains,
     model_gangs,
     observed_gangs,
+    operators,
     outlines,
     pod_quorums,
     ranks,
     roles,
     well_known,
 )
-from scheduler.workloads.operators import (
-    composite_pod_groups,
-    group_rules,
-    jobs,
-    jobsets,
-    labelled_groups,
-    leader_worker_sets,
-    pod_groups,
-    shared_groups,
-)
+from scheduler.workloads.groups import group_rules, shared_groups
 
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
 """Says what a pod asks for; raises `NotYet` while its claims are not there, ValueError for what can't be read."""
 
-Reader = Callable[[observed_gangs.Identity, Sequence[pods.Pod], outlines.Objects], tuple[outlines.GangOutline, ...]]
-
-READERS: Mapping[str, Reader] = {
-    "JobSet": jobsets.read,
-    "Job": jobs.read,
-    "LeaderWorkerSet": leader_worker_sets.read,
-    "PodGroup": pod_groups.native,
-    "CompositePodGroup": composite_pod_groups.read,
-    "SigsPodGroup": pod_groups.sigs,
-    "KueuePodGroup": pod_groups.kueue,
-    "Group": labelled_groups.read,
-    "Annotated": pod_groups.annotated,
-    "Pod": pod_groups.lone,
-}
-"""By kind of identity."""
 
 NOTHING_LEFT = "nothing: all pods have finished"
 
@@ -106,7 +83,7 @@ def recognize(
     seen = _with_kept_ranks(stages, seen)
     if share is not None:
         seen[0] = replace(seen[0], share=share)
-    behind = jobsets.behind_first(stages) if identity.kind == "JobSet" else []
+    behind = operators.of(identity).blocked_stages(stages)
     start = f"the start of the first stage, {identity.name}"
     return tuple(
         replace(stage, waiting_for=start, unbindable=True) if stage.complete and stage.identity in behind else stage
@@ -117,7 +94,7 @@ def recognize(
 def expected(
     identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
 ) -> tuple[observed_gangs.ObservedGang, ...]:
-    """Return the gangs that a JobSet, a Job or a LeaderWorkerSet will have, also while it is suspended.
+    """Return the gangs that an owner with templates will have, also while it is suspended.
 
     They equal those of the pods, when these have come as their templates are: so devices that were reserved for a
     Workload of Kueue are found again. `request_of` is asked for pods made from the templates, which have no UID. Priorities
@@ -151,7 +128,8 @@ def with_templates(
 def _outlined(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> list[outlines.GangOutline]:
-    return [group_rules.with_topology(stage, objects) for stage in READERS[identity.kind](identity, members, objects)]
+    stages = operators.of(identity).outline(identity, members, objects)
+    return [group_rules.with_topology(stage, objects) for stage in stages]
 
 
 def _with_kept_ranks(
@@ -204,7 +182,7 @@ def _workload(
         waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, len(members), short)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
-        if waits and lacks and outline.identity.kind != well_known.JOB and any(map(outlines.has_succeeded, seated)):
+        if waits and lacks and not operators.of(outline.identity).uniform and any(map(outlines.has_succeeded, seated)):
             waits = lacks  # nobody makes those again that are missing
         lacks = "" if waits else lacks
         return replace(
@@ -270,7 +248,7 @@ def _in_turn(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) ->
     """Say which StatefulSet may wait for its only pod without a node before it makes the next; "" for none."""
     members = [pod for role in gang_roles for pod in role.seats.values()]
     waiting = [pod for pod in members if pod.owner.kind == "StatefulSet" and not pod.node]
-    if len(waiting) != 1 or outline.identity.kind == well_known.LWS:  # whose sets make all pods at once
+    if len(waiting) != 1 or operators.of(outline.identity).has_templates:  # their sets create all pods at once
         return ""
     [pod] = waiting
     rule = f"makes the next one when {pod.name} is ready, unless its podManagementPolicy is Parallel"

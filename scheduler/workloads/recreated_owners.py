@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads import observed_gangs, operators
 
 Owners = Mapping[tuple[str, str], str]
 """UIDs by kind and name."""
@@ -39,8 +39,8 @@ def without_former(members: Sequence[pods.Pod], group: JsonObject | None = None)
 
 
 def _controllers(members: Iterable[pods.Pod]) -> list[pods.Owner]:
-    """Return the controllers of pods, but for those that a JobSet or LeaderWorkerSet makes anew to restart the same work."""
-    own = (pod for pod in members if well_known.JOBSET_NAME not in pod.labels and well_known.LWS_NAME not in pod.labels)
+    """Return the controllers of pods, but for those that an operator recreates to restart the same work."""
+    own = (pod for pod in members if not any(each.recreates_controllers for each in operators.owning(pod)))
     return [pod.owner for pod in own if pod.owner.uid]
 
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from scheduler.common import bad_input
 from scheduler.model import annotations, causes, gangs, names, node_admission, reasons, requests
 from scheduler.objects import pod_spreading, pods
-from scheduler.workloads import observed_gangs, outlines, ranks, topology_requests, well_known
-from scheduler.workloads.operators import group_labels
+from scheduler.workloads import observed_gangs, operators, outlines, ranks, topology_requests
+from scheduler.workloads.groups import group_labels
 
 PARTED = "-from-"
 """Stands between the name of a role and the first index of its later part."""
@@ -457,14 +457,7 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
         "name": f"{identity.owner}-{part.role}",
         "namespace": identity.namespace,
     }
-    job = (
-        identity.owner
-        if identity.kind == well_known.JOB
-        else f"{named['name']}-0"
-        if part.slice_size == part.full
-        else ""
-    )
-    workload = identity.name if identity.kind == well_known.LWS else identity.owner
+    workload, job = operators.registry().workloads[identity.kind].label_values(identity, part)
     pod = pods.read_template({"metadata": named, "spec": part.template.get("spec") or {}}, workload, job)
     count, request = together(pod, len(part.slots), request_of)
     return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from scheduler.model import names
+from scheduler.workloads.operators import kai, volcano
 from tests.claims import shared_claims
 from tests.support import custom_resources, days, disruption_budgets, live, scenarios, towns
 from tests.support.cluster_pods import delete, run
@@ -203,7 +204,7 @@ def test_an_heir_counts_for_its_tenant_and_is_told_if_that_exceeds_the_quota(
     scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
 
-@pytest.mark.parametrize("mark", [names.TENANT, names.KAI_QUEUE, names.VOLCANO_QUEUE])
+@pytest.mark.parametrize("mark", [names.TENANT, kai.QUEUE, volcano.QUEUE])
 async def test_a_claim_counts_for_the_tenant_that_its_pods_name_while_it_passes_on(tmp_path: Path, mark: str) -> None:
     def marked(pod: dict[str, Any]) -> dict[str, Any]:
         return pod | {"metadata": pod["metadata"] | {"labels": {mark: "team"}}}

@@ -7,7 +7,7 @@ from scheduler.cluster import gang_index, mirror, world
 from scheduler.common.apiserver import client
 from scheduler.model.claims import Allocation
 from scheduler.objects import claims, pod_spreading, pods
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import leader_worker_sets
 
 POD = pods.Pod("ml", "w", "uid-w", "1", {}, {}, gates=("g",), claims=(pods.ClaimRef("gpus", "t", "c"),))
 CLAIM = claims.Claim("ml", "c", "uid-c", "1", claims.Spec(), owner=pods.Owner("v1", "Pod", "w", "uid-w"))
@@ -77,7 +77,7 @@ def test_of_a_claim_neither_version_nor_finalizers_are_news_but_its_devices_are(
 
 def test_every_pod_that_exists_is_looked_at() -> None:
     """A Deployment may have copied the label of a LeaderWorkerSet, whose webhook numbers the pods of sets alone."""
-    index, stray = gang_index.GangIndex(), replace(POD, labels={well_known.LWS_NAME: "decode"})
+    index, stray = gang_index.GangIndex(), replace(POD, labels={leader_worker_sets.NAME: "decode"})
     index.change(mirror.Change("pods", ("ml", "w"), None, stray))
     assert [identity.kind for identity in index.dirty.values()] == ["Pod"]
 

@@ -18,7 +18,8 @@ from scheduler.explain import explain_gangs, history
 from scheduler.lifecycle import gang_registry, patience
 from scheduler.objects.pods import Owner, read
 from scheduler.service import app, config
-from scheduler.workloads import identities, observed_gangs
+from scheduler.workloads import observed_gangs
+from scheduler.workloads.operators import jobsets
 from tests.explain import questions
 from tests.explain.jobs import job
 from tests.support import live
@@ -267,7 +268,7 @@ async def test_gpus_of_a_device_plugin_are_held_and_have_not_failed(home: live.C
 
 def test_a_follower_is_told_of_its_own_stage() -> None:
     """The plan of the leaders does not say why it waits."""
-    leaders = identities.jobset("default", "train")
+    leaders = jobsets.JobSet().identity("default", "train")
     stage = replace(leaders, name=f"{leaders.name}.workers.0")
     pod = read({"metadata": {"name": "follower", "namespace": "default", "uid": "1"}})
     registry = gang_registry.GangRegistry(lambda _: None)

@@ -10,7 +10,7 @@ import yaml
 from scheduler.common.apiserver import paths
 from scheduler.explain import explain_gangs, explain_whatif, history, manifest
 from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.explain import questions
 from tests.explain.access_rights import Rights
 from tests.explain.jobs import job
@@ -140,15 +140,15 @@ async def test_what_comes_with_the_manifest_is_not_missed(home: live.Cluster) ->
         assert not await tried(asker, pod, other)
 
 
-@pytest.mark.parametrize("kind", [well_known.LWS, well_known.JOBSET])
+@pytest.mark.parametrize("kind", [leader_worker_sets.KIND, jobsets.KIND])
 async def test_followers_join_their_leaders_in_exclusive_domains(home: live.Cluster, kind: str) -> None:
     def owner(groups: int, size: int, claim: str) -> Item:
         spec = job("", size, claim)["spec"]
-        if kind == well_known.LWS:
-            version, note = "leaderworkerset.x-k8s.io/v1", well_known.LWS_EXCLUSIVE
+        if kind == leader_worker_sets.KIND:
+            version, note = "leaderworkerset.x-k8s.io/v1", leader_worker_sets.EXCLUSIVE
             spec = {"replicas": groups, "leaderWorkerTemplate": {"size": size, "workerTemplate": spec["template"]}}
         else:
-            version, note = "jobset.x-k8s.io/v1alpha2", well_known.JOBSET_EXCLUSIVE
+            version, note = "jobset.x-k8s.io/v1alpha2", jobsets.EXCLUSIVE
             spec = {"replicatedJobs": [{"name": "w", "replicas": groups, "template": {"spec": spec}}]}
         metadata = {"name": "x", "annotations": {note: RACK}}
         return {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}
@@ -156,7 +156,7 @@ async def test_followers_join_their_leaders_in_exclusive_domains(home: live.Clus
     asker, every = await started(home), await nodes(home)
     for claim in ("one", "eight"):
         racks = [every.index(node) // 2 for node in await tried(asker, owner(2, 2, claim))]
-        assert racks == ([0, 0, 1, 1] if kind == well_known.LWS else [0, 1, 0, 1])
+        assert racks == ([0, 0, 1, 1] if kind == leader_worker_sets.KIND else [0, 1, 0, 1])
     assert not await tried(asker, owner(3, 2, "one")) and not await tried(asker, owner(1, 3, "eight"))
 
 

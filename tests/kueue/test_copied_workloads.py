@@ -78,10 +78,10 @@ async def test_a_leader_worker_set_gets_what_was_kept_for_its_copy(home: live.Cl
     assert "4 pods" in (await answer(home, "leaderworkerset-first-0-0a1b2", 4, SET))["message"]
     await home.create(live.pod("later"))
     spec = {"leaderWorkerTemplate": {"size": 4, "workerTemplate": template()}, "startupPolicy": policy}
-    owner = await created(home, leader_worker_sets.API, well_known.LWS, spec)
-    labels = {well_known.LWS_NAME: "first", well_known.LWS_GROUP: "0"}
+    owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec)
+    labels = {leader_worker_sets.NAME: "first", leader_worker_sets.GROUP_INDEX: "0"}
     leader, *workers = (
-        member(f"first-0-{index}", owner, labels | {well_known.LWS_WORKER: str(index)}) for index in range(4)
+        member(f"first-0-{index}", owner, labels | {leader_worker_sets.WORKER_INDEX: str(index)}) for index in range(4)
     )
     await home.create(leader)
     if policy == "LeaderReady":

@@ -5,6 +5,7 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
 from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets
 from tests.kueue.assigned_pods import JOB, assigned
 from tests.patience import until
 from tests.support import bodies, custom_resources, live
@@ -47,10 +48,10 @@ async def test_a_jobset_needs_no_room_for_pods_that_have_succeeded(home: live.Cl
     """Kueue admits them again as long as their Job has not finished, and assigns them places, but they never come."""
     hosts = sorted(await nodes(home))[:domains]
     version = "jobset.x-k8s.io/v1alpha2"
-    await custom_resources.install(home, version, well_known.JOBSET)
+    await custom_resources.install(home, version, jobsets.KIND)
     work = {"parallelism": 4, "completions": 4, "completionMode": "Indexed", "template": template()}
     owner = await created(
-        home, version, well_known.JOBSET, {"replicatedJobs": [{"name": "main", "template": {"spec": work}}]}
+        home, version, jobsets.KIND, {"replicatedJobs": [{"name": "main", "template": {"spec": work}}]}
     )
     child = {"metadata": {"name": "first-main-0", "ownerReferences": [owner]}, "spec": work | {"suspend": True}}
     await home.api.create(paths.of("batch/v1", "jobs", "default"), {"apiVersion": "batch/v1", "kind": "Job", **child})
@@ -110,11 +111,11 @@ def test_pods_above_the_size_of_a_group_are_left_to_kueue(held: bool) -> None:
 
 async def test_two_roles_of_a_jobset_need_room_only_for_their_minimums(home: live.Cluster) -> None:
     version = "jobset.x-k8s.io/v1alpha2"
-    await custom_resources.install(home, version, well_known.JOBSET)
+    await custom_resources.install(home, version, jobsets.KIND)
     pods = template() | {"metadata": {"annotations": {names.MIN_MEMBER: "2"}}}
     work = {"parallelism": 3, "completions": 3, "completionMode": "Indexed", "template": pods}
     listed = [{"name": name, "template": {"spec": work}} for name in ("main", "other")]
-    owner = await created(home, version, well_known.JOBSET, {"replicatedJobs": listed})
+    owner = await created(home, version, jobsets.KIND, {"replicatedJobs": listed})
     await job(home, "ring", 3)
     podsets = [{"name": name, "count": 3, "template": pods} for name in ("main", "other")]
     queued = {"metadata": {"ownerReferences": [owner]}, "spec": {"podSets": podsets}}

@@ -3,17 +3,16 @@
 import asyncio
 import contextlib
 import time
-from types import SimpleNamespace
 
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.lifecycle import patience, tracked_gangs
-from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import gang_messages, reservation_answer
 from scheduler.model import names
 from scheduler.service.loop import reservation_requests
 from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobs, jobsets
 from tests.explain import questions
 from tests.kueue.deadlines import admitted, check_time
 from tests.patience import until
@@ -173,7 +172,7 @@ async def test_the_time_for_which_devices_were_kept_is_no_run_time(home: live.Cl
     """Only Jobs and JobSets are suspended while they wait, and elastic ones are not."""
     await kept(home, 1)
     await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
-    await until(lambda: not shell(home).view.object("Job", "default", "ring")["spec"]["suspend"])
+    await until(lambda: not shell(home).view.objects.get("Job", "default", "ring")["spec"]["suspend"])
     [holding] = shell(home).machine.held
     await evict(home, "ring")
     await forgotten(home, "ring")
@@ -289,13 +288,12 @@ def test_a_jobset_that_lacks_pods_names_the_event_of_its_own_controller_too() ->
 @pytest.mark.parametrize("whole", [False, True])
 def test_a_suspended_job_of_a_jobset_is_named_unless_the_jobset_is_suspended(whole: bool) -> None:
     objects = {
-        (well_known.JOBSET, "train"): {"spec": {"suspend": whole, "replicatedJobs": [{"name": "w", "replicas": 3}]}},
-        (well_known.JOB, "train-w-0"): {"spec": {}},
-        (well_known.JOB, "train-w-1"): {"spec": {"suspend": True}},
+        (jobsets.KIND, "train"): {"spec": {"suspend": whole, "replicatedJobs": [{"name": "w", "replicas": 3}]}},
+        (jobs.KIND, "train-w-0"): {"spec": {}},
+        (jobs.KIND, "train-w-1"): {"spec": {"suspend": True}},
     }
-    view = SimpleNamespace(object=lambda kind, _, name: objects.get((kind, name)))
-    identity = SimpleNamespace(kind=well_known.JOBSET, namespace="default", owner="train")
-    said = recreated_gangs.suspended_job(view, identity)  # type: ignore[arg-type]
+    cluster = bodies.Objects({(kind, "default", name): item for (kind, name), item in objects.items()})
+    said = jobsets.JobSet().obstacle(jobsets.JobSet().identity("default", "train"), cluster)
     assert said == ("" if whole else "its Job train-w-1 is suspended, and makes no pods")
 
 

@@ -43,7 +43,7 @@ async def asked(home: live.Cluster, sets: Hosts, flavors: bool = False) -> dict[
     if "leader" in sets:
         group["leaderTemplate"] = template()
     spec = {"leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
-    owner = await created(home, leader_worker_sets.API, well_known.LWS, spec)
+    owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec)
     assigned = [
         {
             "name": name,
@@ -79,9 +79,9 @@ async def queued(home: live.Cluster, owner: dict[str, Any], assigned: list[dict[
 
 async def make(home: live.Cluster, owner: dict[str, Any], index: int, podset: str) -> None:
     labels = {
-        well_known.LWS_NAME: "first",
-        well_known.LWS_GROUP: "0",
-        well_known.LWS_WORKER: str(index),
+        leader_worker_sets.NAME: "first",
+        leader_worker_sets.GROUP_INDEX: "0",
+        leader_worker_sets.WORKER_INDEX: str(index),
         well_known.KUEUE_POD_SET: podset,
     }
     pod = member(f"first-0-{index}", owner, labels)
@@ -172,9 +172,9 @@ async def test_nothing_is_kept_for_a_replica_that_kueue_has_evicted(home: live.C
     owner = await asked(home, {"main": hosts[:1]})
     await state(home, "first", "Ready")
     labels = {
-        well_known.LWS_NAME: "first",
-        well_known.LWS_GROUP: "0",
-        well_known.LWS_WORKER: "0",
+        leader_worker_sets.NAME: "first",
+        leader_worker_sets.GROUP_INDEX: "0",
+        leader_worker_sets.WORKER_INDEX: "0",
         well_known.KUEUE_GROUP: "job-first",
     }
     await home.create(member("first-0", owner, labels))
@@ -202,9 +202,9 @@ async def test_nor_when_its_pods_have_ended_at_once_and_the_next_ones_are_not_th
     owner = await asked(home, {"main": sorted(await nodes(home))[:1]})
     await state(home, "first", "Ready")
     labels = {
-        well_known.LWS_NAME: "first",
-        well_known.LWS_GROUP: "0",
-        well_known.LWS_WORKER: "0",
+        leader_worker_sets.NAME: "first",
+        leader_worker_sets.GROUP_INDEX: "0",
+        leader_worker_sets.WORKER_INDEX: "0",
         well_known.KUEUE_GROUP: "job-first",
     }
     await home.create(member("first-0", owner, labels))
@@ -232,7 +232,7 @@ async def test_the_check_follows_what_the_set_itself_asks_for(home: live.Cluster
     await define_sets(home)
     await home.start()
     spec = {"leaderWorkerTemplate": {"size": 2, "workerTemplate": template()}}
-    owner = await created(home, leader_worker_sets.API, well_known.LWS, spec, **{names.REQUIRED_LEVEL: "node"})
+    owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec, **{names.REQUIRED_LEVEL: "node"})
     await queued(home, owner, [{"name": "main", "count": 2}])
     assert "no node can hold" in (await state(home, "first", "Retry"))["message"]
 
@@ -242,7 +242,7 @@ async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -
     await define_sets(home)
     await home.start()
     spec = {"leaderWorkerTemplate": {"size": 2, "workerTemplate": template()}, "startupPolicy": "LeaderReady"}
-    owner = await created(home, leader_worker_sets.API, well_known.LWS, spec)
+    owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec)
     for group, name in enumerate(("first", "second")):
         await queued(home, owner, [{"name": "main", "count": 2}], group)
         entry = await state(home, name, "Ready")
@@ -251,7 +251,9 @@ async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -
         assert names.DOMAIN not in update["annotations"]  # the workers would get the leader's node as their domain
     [grant] = shell(home).machine.held["default/lws-first-1"].placement.grants
     leader = member(
-        "first-1", owner, {well_known.LWS_NAME: "first", well_known.LWS_GROUP: "1", well_known.LWS_WORKER: "0"}
+        "first-1",
+        owner,
+        {leader_worker_sets.NAME: "first", leader_worker_sets.GROUP_INDEX: "1", leader_worker_sets.WORKER_INDEX: "0"},
     )
     leader["metadata"]["annotations"][names.DECISION] = "7f3a"
     await home.create(leader)

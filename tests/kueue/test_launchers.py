@@ -8,6 +8,7 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.lifecycle import patience
 from scheduler.model import names
+from scheduler.workloads.operators import jobsets
 from tests.support import fake_kueue, live
 from tests.support.fake_kueue import admit, shell, state, template, training_job, workload_path
 
@@ -139,7 +140,7 @@ async def test_workers_that_name_their_own_gang_do_not_wait_for_what_is_kept_for
 async def test_nothing_is_kept_for_a_job_of_a_jobset_that_is_queued_by_itself(home: live.Cluster) -> None:
     await home.start()
     await fake_kueue.job(home, "s-w-0", 2)
-    of_set = template() | {"metadata": {"labels": {names.JOBSET_NAME: "s"}}}
+    of_set = template() | {"metadata": {"labels": {jobsets.NAME: "s"}}}
     podsets = [{"name": "main", "count": 2, "template": of_set}]
     await home.api.patch(workload_path("s-w-0"), {"spec": {"podSets": podsets}}, client.MERGE)
     await admit(home, "s-w-0", 2)

@@ -9,6 +9,7 @@ import pytest
 
 from scheduler.model import names
 from scheduler.workloads import roles, well_known
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.support import custom_resources, live, scenarios, towns
 
 RACK, BLOCK = "muster.dev/rack", "muster.dev/block"
@@ -64,7 +65,7 @@ def test_jobs_of_a_role_with_a_topology_keep_to_their_racks(
 ) -> None:
     async def play(town: towns.Town) -> None:
         racks = await arrange(town, JOBSET, "JobSet", "xxxyzz", blocks)
-        made = template(well_known.JOBSET_JOB, notes)
+        made = template(jobsets.JOB_INDEX, notes)
         job = {"parallelism": 2, "completions": 2, "completionMode": "Indexed", "template": made}
         spec = {"replicatedJobs": [{"name": "w", "replicas": 2, "template": {"spec": job}}]}
         owner = town.create("jobsets.jobset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec})
@@ -90,7 +91,7 @@ def test_jobs_of_a_role_with_a_topology_keep_to_their_racks(
 
 
 def rule(field: str, label: str = RACK, keys: str = "matchLabelKeys") -> dict[str, Any]:
-    term = {"topologyKey": label, "labelSelector": {}, keys: [well_known.JOBSET_JOB]}
+    term = {"topologyKey": label, "labelSelector": {}, keys: [jobsets.JOB_INDEX]}
     return {field: {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
 
 
@@ -155,7 +156,7 @@ def test_jobs_that_are_one_role_keep_to_their_racks(
 
 
 def spread_over(label: str) -> dict[str, Any]:
-    term = {"topologyKey": label, "labelSelector": {}, "matchLabelKeys": [well_known.JOBSET_JOB]}
+    term = {"topologyKey": label, "labelSelector": {}, "matchLabelKeys": [jobsets.JOB_INDEX]}
     return {"topologySpreadConstraints": [term | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]}
 
 
@@ -187,7 +188,7 @@ def test_a_leader_that_starts_first_goes_where_its_workers_can_be_beside_it(
 ) -> None:
     async def play(town: towns.Town) -> None:
         racks = await arrange(town, LWS, "LeaderWorkerSet", layout, "pppppp")
-        made = template(well_known.LWS_GROUP_KEY, {})
+        made = template(leader_worker_sets.GROUP_KEY, {})
         spec = {"startupPolicy": "LeaderReady", "leaderWorkerTemplate": {"size": 3, "workerTemplate": made}}
         owner = town.create("leaderworkersets.leaderworkerset.x-k8s.io", {"metadata": {"name": "g"}, "spec": spec})
         for indexes in ("0", "12" if "y" in expected else ""):

@@ -2,16 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names, requests
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, outlines, recognition
-from scheduler.workloads.operators import batch_pod_groups, group_rules
+from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition
 
 EIGHT = requests.PodRequest(gpus=8)
+
+
+@dataclass
+class Objects(outlines.Objects):
+    """A cluster that is written down: objects by kind, namespace and name, and the answers to the other questions."""
+
+    items: dict[tuple[str, str, str], Any] = field(default_factory=dict)
+    watched: bool = False
+    pods: Sequence[Any] = ()
+    projections: dict[str, Any] = field(default_factory=dict)
+    namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
+    stateful_sets: dict[str, range] = field(default_factory=dict)
+    tenants: set[str] = field(default_factory=set)
+    hyper_nodes: Sequence[tuple[int, str]] = ()
+
+    def get(self, kind, namespace, name):
+        return self.items.get((kind, namespace, name))
+
+    def is_watched(self, kind):
+        return self.watched
+
+    def members(self, gang):
+        return self.pods
+
+    def projected(self, kind, name):
+        return self.projections.get(kind.store)
+
+    def namespace_labels(self, name):
+        return self.namespaces.get(name, {})
+
+    def ordinals(self, namespace, name):
+        return self.stateful_sets.get(name)
+
+    def has_quota(self, tenant):
+        return tenant in self.tenants
+
+    def tiers(self):
+        return self.hyper_nodes
+
+    def is_level(self, name):
+        return True
 
 
 class Cluster:
@@ -22,9 +63,7 @@ class Cluster:
             (_kind(item), item["metadata"].get("namespace", ""), item["metadata"]["name"]): item for item in items
         }
         self.requests: dict[str, requests.PodRequest | Exception] = {}
-
-    def find(self, kind: str, namespace: str, name: str) -> JsonDict | None:
-        return self.items.get((kind, namespace, name))
+        self.objects = Objects(self.items)
 
     def request_of(self, pod: pods.Pod) -> requests.PodRequest:
         answer = self.requests.get(pod.name, EIGHT)
@@ -34,8 +73,8 @@ class Cluster:
 
     def gangs(self, *members: pods.Pod) -> tuple[observed_gangs.ObservedGang, ...]:
         """Recognise pods that share an identity."""
-        [identity] = {own for member in members if (own := group_rules.gang_of(member, self.find)) is not None}
-        return recognition.recognize(identity, members, self.find, self.request_of)
+        [identity] = {own for member in members if (own := identities.gang_of(member, self.objects)) is not None}
+        return recognition.recognize(identity, members, self.objects, self.request_of)
 
     def gang(self, *members: pods.Pod) -> observed_gangs.ObservedGang:
         [observed] = self.gangs(*members)
@@ -43,7 +82,7 @@ class Cluster:
 
 
 def _kind(item: JsonDict) -> str:
-    others = {version: kind for kind, version in batch_pod_groups.VERSIONS.items()}
+    others = {each.api_version: kind for kind, each in operators.registry().kinds.items() if each.api_kind != kind}
     return others.get(item.get("apiVersion", "")) or str(item["kind"])
 
 

@@ -7,18 +7,19 @@ import orjson
 
 from scheduler.common.apiserver import paths
 from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.demo import jobset
 from tests.support import live, towns
 from tests.support.cluster_nodes import change, nodes
 
 JOBSETS = "jobsets.jobset.x-k8s.io"
-POOL, KEY = "example.com/pool", well_known.LWS_SUBGROUP
+POOL, KEY = "example.com/pool", leader_worker_sets.SUBGROUP_KEY
 
 
 async def define_sets(home: live.Cluster) -> None:
     """Have the API server know LeaderWorkerSets."""
     text = orjson.dumps(jobset.DEFINITION).decode().replace(jobset.VERSION, "v1")
-    text = text.replace("jobset", "leaderworkerset").replace("JobSet", well_known.LWS)
+    text = text.replace("jobset", "leaderworkerset").replace("JobSet", leader_worker_sets.KIND)
     await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), orjson.loads(text))
 
 
@@ -45,10 +46,10 @@ def jobset_member(role: str, index: int) -> dict[str, Any]:
     """Return a pod as JobSet and the Job controller make it."""
     pod = live.pod(f"train-{role}-0-{index}")
     labels = {
-        well_known.JOBSET_NAME: "train",
-        well_known.JOBSET_ROLE: role,
-        well_known.JOBSET_JOB: "0",
-        well_known.JOBSET_ATTEMPT: "0",
+        jobsets.NAME: "train",
+        jobsets.REPLICATED_JOB: role,
+        jobsets.JOB_INDEX: "0",
+        jobsets.ATTEMPT: "0",
     }
     labels["batch.kubernetes.io/job-completion-index"] = str(index)
     pod["metadata"] |= {"labels": labels}

@@ -29,10 +29,10 @@ class Inputs:
         return self.request
 
     def derive(self) -> derivations.Derivation:
-        return derivations.derive(IDENTITY, list(self.members), (self.cluster.find, self.request_of))
+        return derivations.derive(IDENTITY, list(self.members), (self.cluster.objects, self.request_of))
 
     def reuse(self, before: derivations.Derivation) -> derivations.Derivation | None:
-        return derivations.reuse(before, IDENTITY, list(self.members), (self.cluster.find, self.request_of))
+        return derivations.reuse(before, IDENTITY, list(self.members), (self.cluster.objects, self.request_of))
 
     def change_pod(self, **fields: Any) -> None:
         self.members[1] = replace(self.members[1], **fields)
@@ -80,4 +80,6 @@ def test_a_status_only_updates_the_pod_also_for_the_lookups() -> None:
         inputs.asked.clear()
         assert derived is not None and (derived := inputs.reuse(derived)) is not None
         assert inputs.asked[:2] == inputs.members
-        assert derived.stages == recognition.recognize(IDENTITY, inputs.members, inputs.cluster.find, inputs.request_of)
+        assert derived.stages == recognition.recognize(
+            IDENTITY, inputs.members, inputs.cluster.objects, inputs.request_of
+        )

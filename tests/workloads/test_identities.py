@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from scheduler.model import names
-from scheduler.workloads import identities, observed_gangs
+from scheduler.workloads import gang_names, identities, observed_gangs
+from scheduler.workloads.operators import jobsets
 from tests.support import bodies
 
 JOBSET = {"jobset.sigs.k8s.io/jobset-name": "train", "jobset.sigs.k8s.io/replicatedjob-name": "w"}
@@ -86,14 +87,14 @@ def test_what_is_still_being_made_has_no_identity_yet() -> None:
     assert identities.of(bodies.pod("")) is None
     assert identities.of(bodies.pod("decode-3-1", labels={"leaderworkerset.sigs.k8s.io/name": "decode"})) is None
     labels = JOBSET
-    assert identities.of(bodies.pod("", labels=labels)) == identities.jobset("ml", "train")
+    assert identities.of(bodies.pod("", labels=labels)) == jobsets.JobSet().identity("ml", "train")
 
 
 @pytest.mark.parametrize("name", ["a" * 253, "A_b", "x" * 57 + "-", "é", "a..b", "." * 300])
 def test_every_name_fits_a_label_and_an_object(name: str) -> None:
     identity = identities.of(bodies.pod("p", annotations={names.GANG_NAME: name}))
     assert identity is not None
-    assert identities._NAME.fullmatch(identity.name) and len(identity.name) <= 63
+    assert gang_names.VALID.fullmatch(identity.name) and len(identity.name) <= 63
     assert identity.owner == name
 
 
@@ -103,9 +104,9 @@ def test_two_long_names_stay_two() -> None:
 
 
 def test_a_later_stage_has_a_name_that_no_other_gang_has() -> None:
-    base = identities.jobset("ml", "train")
+    base = jobsets.JobSet().identity("ml", "train")
     assert identities.staged(base, "w").name == "jobset-train.w"
-    assert identities.jobset("ml", "train-w").name == "jobset-train-w"
+    assert jobsets.JobSet().identity("ml", "train-w").name == "jobset-train-w"
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ import pytest
 from scheduler.model import gangs, names, node_admission, requests
 from scheduler.objects import node_selection, pod_spreading
 from scheduler.workloads import identities, observed_gangs, recognition, well_known
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.support import bodies
 
 RACK = "example.com/rack"
@@ -184,7 +185,7 @@ def test_no_room_is_asked_for_followers_that_have_finished() -> None:
     in_order = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}), made)
     first = in_order.gangs(*bodies.jobset_pods("driver", [0], 1))[0].gang
     assert first and first.roles[0].followers == gangs.Followers("", 2)
-    exclusive = bodies.Cluster(bodies.jobset({"workers": parts["workers"]}, {well_known.JOBSET_EXCLUSIVE: RACK}), made)
+    exclusive = bodies.Cluster(bodies.jobset({"workers": parts["workers"]}, {jobsets.EXCLUSIVE: RACK}), made)
     leaders = exclusive.gangs(*bodies.jobset_pods("workers", [0], 1))[0].gang
     assert leaders and leaders.roles[0].followers == gangs.Followers(RACK, 1)
 
@@ -208,7 +209,7 @@ def test_a_stage_below_the_minimum_starts_whole() -> None:
 
 
 def test_segments_across_a_leader_and_its_followers_are_refused_for_that_reason() -> None:
-    notes = {well_known.JOBSET_EXCLUSIVE: RACK, names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "node"}
+    notes = {jobsets.EXCLUSIVE: RACK, names.SEGMENT_SIZE: "2", names.SEGMENT_LEVEL: "node"}
     cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(1, 4)}, notes))
     assert "a leader that starts before" in cluster.gangs(*bodies.jobset_pods("workers", [0], 1))[0].problem
 
@@ -217,10 +218,10 @@ def test_the_identity_of_a_later_stage_leads_to_all_stages() -> None:
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
     cluster = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}))
     pods = bodies.jobset_pods("driver", [0], 1)
-    later = identities.staged(identities.jobset("ml", "train"), "workers")
-    assert recognition.recognize(later, pods, cluster.find, cluster.request_of) == cluster.gangs(*pods)
-    workers = identities.staged(identities.lws("ml", "decode", "3"), "workers")
-    assert identities.base(workers) == identities.lws("ml", "decode", "3")
+    later = identities.staged(jobsets.JobSet().identity("ml", "train"), "workers")
+    assert recognition.recognize(later, pods, cluster.objects, cluster.request_of) == cluster.gangs(*pods)
+    workers = identities.staged(leader_worker_sets.replica("ml", "decode", "3"), "workers")
+    assert identities.base(workers) == leader_worker_sets.replica("ml", "decode", "3")
 
 
 def test_a_dependency_makes_a_stage_and_equal_dependencies_make_one() -> None:
@@ -263,7 +264,7 @@ def test_leaders_of_an_exclusive_topology_go_first_one_to_a_domain_and_followers
 
 
 def test_followers_wait_for_no_leader_that_has_finished() -> None:
-    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(1, 2)}, {well_known.JOBSET_EXCLUSIVE: RACK}))
+    cluster = bodies.Cluster(bodies.jobset({"workers": bodies.role(1, 2)}, {jobsets.EXCLUSIVE: RACK}))
     leader, follower = bodies.jobset_pods("workers", [0], 2)
     _, followers = cluster.gangs(replace(leader, node="n7", phase="Succeeded"), follower)
     assert followers.complete
@@ -316,7 +317,7 @@ def test_the_gang_is_known_before_its_pods_and_is_the_same() -> None:
     owner = {"muster.dev/min-member": "3"}
     waiting = bodies.Cluster(bodies.jobset(parts, owner, suspend=True))
     assert waiting.gang(*pods).waiting_for == "JobSet ml/train to be resumed (spec.suspend)"
-    [before] = recognition.expected(identities.jobset("ml", "train"), waiting.find, waiting.request_of)
+    [before] = recognition.expected(jobsets.JobSet().identity("ml", "train"), waiting.objects, waiting.request_of)
     after = bodies.Cluster(bodies.jobset(parts, owner)).gang(*pods)
     assert before.gang == after.gang and before.identity == after.identity and before.owner == after.owner
     assert not before.members
@@ -334,10 +335,10 @@ def test_a_driver_without_devices_counts_for_whom_the_gang_leaves() -> None:
 def test_stages_are_known_before_their_pods() -> None:
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
     cluster = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}))
-    stages = recognition.expected(identities.jobset("ml", "train"), cluster.find, cluster.request_of)
+    stages = recognition.expected(jobsets.JobSet().identity("ml", "train"), cluster.objects, cluster.request_of)
     assert [stage.identity.name for stage in stages] == ["jobset-train", "jobset-train.workers"]
     with pytest.raises(bodies.NotYet, match="JobSet ml/train"):
-        recognition.expected(identities.jobset("ml", "train"), bodies.Cluster().find, cluster.request_of)
+        recognition.expected(jobsets.JobSet().identity("ml", "train"), bodies.Cluster().objects, cluster.request_of)
 
 
 def test_a_scaled_jobset_is_another_gang() -> None:
@@ -472,7 +473,7 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
     pods = [*bodies.jobset_pods("a", [0], 6, annotations=first), *bodies.jobset_pods("b", [0], 3, annotations=second)]
     gang = cluster.gang(*pods).gang
     assert gang is not None and [(role.name, role.count) for role in gang.roles] == order and gang.minimum == minimum
-    [before] = recognition.expected(identities.jobset("ml", "train"), cluster.find, cluster.request_of)
+    [before] = recognition.expected(jobsets.JobSet().identity("ml", "train"), cluster.objects, cluster.request_of)
     assert before.gang == gang
 
 
@@ -482,7 +483,7 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
     ids=["free", "bound"],
 )
 def test_jobs_whose_pods_select_their_own_are_roles(notes: dict[str, str], counts: dict[str, int]) -> None:
-    term = {"topologyKey": RACK, "labelSelector": {}, "matchLabelKeys": [well_known.JOBSET_JOB]}
+    term = {"topologyKey": RACK, "labelSelector": {}, "matchLabelKeys": [jobsets.JOB_INDEX]}
     spec = {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}
     role = bodies.role(2, 2, notes)
     role["template"]["spec"]["template"]["spec"] |= spec

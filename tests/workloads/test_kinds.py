@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.lifecycle.views import recreated_gangs
 from scheduler.model import gangs, names, requests
 from scheduler.objects import pods
-from scheduler.workloads import identities, observed_gangs, recognition, well_known
+from scheduler.workloads import observed_gangs, recognition, replacements, well_known
+from scheduler.workloads.operators import coscheduling, koordinator, leader_worker_sets
 from tests.support import bodies
 
 RACK = "example.com/rack"
@@ -210,9 +209,9 @@ def test_a_leader_that_starts_first_is_not_refused_for_the_minimum_of_its_replic
 
 @pytest.mark.parametrize("name", ["decode", "d" * 50])
 def test_only_the_replicas_that_a_set_still_has_come_back(name: str) -> None:
-    view: Any = SimpleNamespace(object=lambda *_: bodies.lws(2))
-    replicas = (identities.lws("ml", name, str(group)) for group in range(3))
-    assert [recreated_gangs.comes_back(view, replica) for replica in replicas] == [True, True, False]
+    objects = bodies.Objects({(leader_worker_sets.KIND, "ml", name): bodies.lws(2)})
+    replicas = (leader_worker_sets.replica("ml", name, str(group)) for group in range(3))
+    assert [replacements.is_wanted(replica, objects) for replica in replicas] == [True, True, False]
 
 
 def test_a_replica_of_one_pod_waits_for_no_workers() -> None:
@@ -260,7 +259,7 @@ def test_the_topology_of_the_only_template_holds_for_leader_and_workers_as_one(n
     cluster = bodies.Cluster(bodies.lws(4, workerTemplate=bodies.template(notes)))
     gang = cluster.gang(*bodies.lws_pods(0, range(4), 4, annotations=notes))
     assert gang.complete and bodies.counts(gang) == {"pods": 4}
-    [before] = recognition.expected(gang.identity, cluster.find, cluster.request_of)
+    [before] = recognition.expected(gang.identity, cluster.objects, cluster.request_of)
     assert before.gang == gang.gang
 
 
@@ -848,9 +847,9 @@ def _annotated(name: str, size: int, **more: str) -> pods.Pod:
 def test_a_pod_group_does_not_start_without_one_of_another_namespace_that_it_is_linked_to(
     linked: str, runs: bool, is_refused: bool
 ) -> None:
-    metadata = {"namespace": "ml", "name": "a", "uid": "uid-a", "annotations": {well_known.LINKED_GROUPS: linked}}
+    metadata = {"namespace": "ml", "name": "a", "uid": "uid-a", "annotations": {koordinator.LINKED_GROUPS: linked}}
     item = {"apiVersion": "scheduling.x-k8s.io/v1alpha1", "kind": "PodGroup", "metadata": metadata}
-    pod = bodies.pod("a-0", labels={well_known.SIGS_GROUP: "a"})
+    pod = bodies.pod("a-0", labels={coscheduling.GROUP: "a"})
     pod = replace(pod, gates=(), node="n", annotations={names.PLANNED_RANK: "0"}) if runs else pod
     seen = bodies.Cluster(item).gang(pod)
     assert ("together with far/b" in seen.problem, seen.complete) == (is_refused, not is_refused)

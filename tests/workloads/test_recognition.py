@@ -11,6 +11,7 @@ import pytest
 from scheduler.model import requests
 from scheduler.objects.pods import Pod, read
 from scheduler.workloads import identities, observed_gangs, recognition
+from tests.support import bodies
 
 SEEN = Path(__file__).parent
 EXPECTED = {
@@ -69,7 +70,7 @@ def test_what_was_seen_is_recognised(name: str) -> None:
     items |= {("Workload", "ml", workload["metadata"]["name"]): workload for workload in seen["workloads"]}
     lines = sorted(f"Workload is about {_about(workload)}" for workload in seen["workloads"])
     for pod in sorted(pods):
-        for identity in recognition.recognize(pod, pods[pod], lambda *key: items.get(key), _request):
+        for identity in recognition.recognize(pod, pods[pod], bodies.Objects(items), _request):
             lines += _told(identity)
     assert lines == EXPECTED[name]
 

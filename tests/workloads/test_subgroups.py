@@ -37,7 +37,12 @@ def exclusive(key: str) -> dict[str, Any]:
 
 def pod(owner: dict[str, Any], index: int, size: int, each: int, claim: str = "eight") -> dict[str, Any]:
     key = str(subgroup(index, size, each))
-    labels = {well_known.LWS_NAME: "first", well_known.LWS_GROUP: "0", well_known.LWS_WORKER: str(index), KEY: key}
+    labels = {
+        leader_worker_sets.NAME: "first",
+        leader_worker_sets.GROUP_INDEX: "0",
+        leader_worker_sets.WORKER_INDEX: str(index),
+        KEY: key,
+    }
     made = member(f"first-0-{index}", owner, labels)
     made["spec"] |= {"affinity": exclusive(key), "resourceClaims": live.pod("x", claim=claim)["spec"]["resourceClaims"]}
     return made
@@ -49,7 +54,7 @@ async def with_subgroups(home: live.Cluster, size: int, each: int, leader: str =
         group["leaderTemplate"] = {"spec": live.pod("x", claim=leader)["spec"]}
     spec = {"leaderWorkerTemplate": group, "startupPolicy": startup or "LeaderCreated"}
     return await created(
-        home, leader_worker_sets.API, well_known.LWS, spec, **{well_known.LWS_SUBGROUP_EXCLUSIVE: POOL}
+        home, leader_worker_sets.API, leader_worker_sets.KIND, spec, **{leader_worker_sets.SUBGROUP_EXCLUSIVE: POOL}
     )
 
 
@@ -167,7 +172,9 @@ async def test_a_group_that_runs_stays_as_it_is_under_another_startup_policy(
         gangs = set(loop.tracked)
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
         await home.api.patch(path, {"spec": {"startupPolicy": after}})
-        await until(lambda: loop.view.object(well_known.LWS, "default", "first")["spec"]["startupPolicy"] == after)
+        await until(
+            lambda: loop.view.objects.get(leader_worker_sets.KIND, "default", "first")["spec"]["startupPolicy"] == after
+        )
         await home.create(live.pod("other"))
         await home.bound("other")
         assert set(loop.tracked) - {"default/pod-other"} == gangs

@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
-from scheduler.cluster import foreign_devices, gang_index
+from scheduler.cluster import foreign_devices
 from scheduler.lifecycle import tracked_gangs
 from scheduler.service.loop import decisions
 from scheduler.workloads import observed_gangs
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads.groups import batch_pod_groups
 
 
 def awaited(
@@ -16,6 +16,6 @@ def awaited(
     if gang.plan is not None or not workload.complete or any(each.pod.place for each in workload.members):
         return workload
     members = (member.pod for member in workload.members)
-    why = batch_pod_groups.awaited_queue(members, core.view.object, core.known.store[gang_index.QUEUES])
+    why = batch_pod_groups.closed_queue(members, core.view.objects)
     why = why or (foreign_devices.awaited(core.known, workload.gang) if workload.gang else "")
     return replace(workload, waiting_for=why, unbindable=True) if why else workload

@@ -9,8 +9,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases.operators import restarts
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import recreated_gangs
-from scheduler.workloads import identities, outlines, well_known
+from scheduler.workloads import identities, interfaces, operators, outlines, replacements, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
 
 
@@ -67,12 +66,12 @@ def is_terminating(ctx: Context, workload: ObservedGang, displaced: bool = False
     which nothing tells that keeps its place for a restart, until it is `displaced`: its devices were taken from it.
     So it is once its pods hang: a new leader can't tell whether they were, and the quota of the tenant depends on it.
     """
-    match recreated_gangs.successors_of_ending(ctx.view, workload):
+    match replacements.of_terminating(workload, ctx.objects):
         case None:
             return False
-        case recreated_gangs.Successors.NONE:
+        case interfaces.Replacement.NONE:
             return True
-        case recreated_gangs.Successors.UNKNOWN if displaced or missing_pods.hangs(ctx, workload):
+        case interfaces.Replacement.UNKNOWN if displaced or missing_pods.hangs(ctx, workload):
             return True
     return missing_pods.has_lost_quota(ctx, workload)
 
@@ -81,12 +80,12 @@ def is_stopped(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether the pods that ran are being deleted, and their owner wants no others: the gang waits for nothing."""
     ran = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
     ending = bool(ran) and all(pod.deleting for pod in ran)
-    return ending and bool(recreated_gangs.stopped_by(ctx.view, workload.identity))
+    return ending and bool(operators.of(workload.identity).stopped_by(workload.identity, ctx.objects))
 
 
 def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
     """Remember the place in the queue of a gang whose owner takes its time to create the next pods."""
-    if recreated_gangs.comes_back(ctx.view, gang.workload.identity):
+    if replacements.is_wanted(gang.workload.identity, ctx.objects):
         ctx.places.keep(gang.key, now, now + patience.OWNER_S)
 
 
@@ -121,12 +120,13 @@ def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bo
 def _kept_s(ctx: Context, gang: TrackedGang) -> float:
     """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
     identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
-    match recreated_gangs.successors(ctx.view, identity, gang.owners, owned, gang.renamed):
-        case recreated_gangs.Successors.AT_ONCE:
+    controllers = interfaces.Controllers(gang.owners, owned, gang.renamed)
+    match operators.of(identity).replacement(identity, controllers, ctx.objects):
+        case interfaces.Replacement.AT_ONCE:
             return patience.BEHIND_S
-        case recreated_gangs.Successors.SOON:
+        case interfaces.Replacement.SOON:
             return _kept_for_followers_s(ctx, gang)
-        case recreated_gangs.Successors.UNKNOWN if owned:
+        case interfaces.Replacement.UNKNOWN if owned:
             return restarts.kept_s(ctx.view, gang)
         case _:
             return 0.0
@@ -174,7 +174,7 @@ def _has_typical_run_time(ctx: Context, gang: TrackedGang, now: float) -> bool:
         return False
     if any(pod.owner.kind in well_known.SERVICES for pod in gang.pods):
         return False
-    if recreated_gangs.is_suspended(ctx.view, gang.workload.identity):
+    if operators.of(gang.workload.identity).is_suspended(gang.workload.identity, ctx.objects):
         return False
     holding = ctx.holding(gang)
     if holding is None or not any(pod.phase == "Failed" and not pod.deleting for pod in (*there, *gang.pods)):

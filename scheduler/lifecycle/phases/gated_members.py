@@ -6,11 +6,8 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases.operators import driver_gates, outranked_gangs
 from scheduler.model import names
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads import observed_gangs, operators, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
-
-GROUPS = (well_known.SIGS_POD_GROUP, well_known.MARKED_GROUP)
-"""Gangs of which their own schedulers start no pod below the minimum, not even one without devices."""
 
 MOST_AVOIDED = 256
 """Nodes that a member is asked to keep off: each is a term of its spec."""
@@ -76,7 +73,9 @@ def _can_wait(workload: ObservedGang) -> bool:
     """Return whether a gang is whole, or a group below its minimum whose pods with devices are made by somebody else."""
     if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
         return True
-    others_made = workload.identity.kind in GROUPS and any(member.pod.claims for member in workload.members)
+    others_made = operators.of(workload.identity).gates_members and any(
+        member.pod.claims for member in workload.members
+    )
     return workload.complete or (others_made and bool(workload.missing))
 
 

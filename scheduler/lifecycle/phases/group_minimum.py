@@ -15,16 +15,13 @@ from scheduler.model import gangs, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import engine
 from scheduler.snapshot import bulk
-from scheduler.workloads import holds, well_known
+from scheduler.workloads import holds, operators
+from scheduler.workloads.groups import group_rules
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
-from scheduler.workloads.operators import group_rules, pod_groups
 
 PAUSE_S = 60.0
 """A gang that has left its devices to another group asks again after this: its own group may fit beside that one by then."""
-
-GROUP_GANGS = (*pod_groups.WITH_MINIMUM, well_known.COMPOSITE_POD_GROUP)
-"""Gangs of the group's other pods. They are whole only when the gangs beside them run, so nobody waits for them."""
 
 
 def hold_until_group_minimum(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
@@ -179,7 +176,8 @@ def _has_capacity(ctx: Context, pod: pods.Pod) -> bool:
 def _is_certain(ctx: Context, pod: pods.Pod) -> bool:
     """Return whether a pod of another gang has its place, or nobody waits until it has."""
     identity = ctx.gang_of(pod)
-    return bool(pod.place) or not pod.claims or identity is None or identity.kind in GROUP_GANGS
+    # A gang of the group's other pods is whole only when the gangs beside it run, so nobody waits for it.
+    return bool(pod.place) or not pod.claims or identity is None or operators.of(identity).is_group
 
 
 def _may_start(ctx: Context, pod: pods.Pod) -> bool:

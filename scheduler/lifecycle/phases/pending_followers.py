@@ -8,7 +8,7 @@ from scheduler.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.workloads import identities, well_known
+from scheduler.workloads import identities, operators
 
 
 def reserve_again(ctx: Context, now: float) -> Step[None]:
@@ -32,7 +32,7 @@ def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
             return False
         yield Report(gang, Topic.FOLLOWERS_RESERVED, seconds=kept.until - now)
         return True
-    if identity.kind != well_known.LWS or later or holding.ran_s(now) < short_gangs.LEADER_S:
+    if not operators.of(identity).expects_followers or later or holding.ran_s(now) < short_gangs.LEADER_S:
         return False
     yield Report(gang, Topic.FOLLOWERS_MISSING)
     return True

@@ -6,16 +6,13 @@ Muster does not write that phase: where Volcano runs too, its jobs would get pas
 import math
 from dataclasses import dataclass, field
 
-from scheduler.cluster import gang_index, mirror, world
-from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.workloads import observed_gangs, outlines, well_known
-from scheduler.workloads.operators import batch_pod_groups, group_labels
+from scheduler.cluster import mirror, world
+from scheduler.workloads.groups import group_labels, group_objects
+from scheduler.workloads.operators import volcano
 from scheduler.writer import evictors, kubernetes_events
 
-STORE = gang_index.BATCH_GROUPS[well_known.VOLCANO_POD_GROUP]
+STORE = volcano.PodGroup.watch.store
 
-WAITING = ("kubeflow.org/v1", well_known.VOLCANO_JOB_API)
-"""The APIs of jobs whose operators wait for that phase. They delete the PodGroup when its job ends."""
 
 WHY = (
     "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
@@ -44,7 +41,7 @@ class PodlessGroups:
 
     def __post_init__(self) -> None:
         # Any other group from before this leader may have had its pods, and outlived them.
-        self._new.update(key for key, item in self.known.store[STORE].items() if _is_awaited(item))
+        self._new.update(key for key, item in self.known.store[STORE].items() if volcano.is_awaited(item))
 
     def take(self, change: mirror.Change) -> None:
         """Take note of a PodGroup that is new, or has the name of an earlier one; and of one that has had a pod."""
@@ -68,14 +65,14 @@ class PodlessGroups:
             item = self.known.store[STORE].get(key)
             if item is not None and not item["judged"] and not self.known.gangs.naming(*key):
                 if self.known.managed(key[0]):  # elsewhere the group is Volcano's business
-                    self._say(batch_pod_groups.Group(well_known.VOLCANO_POD_GROUP, *key, item))
+                    self._say(volcano.PodGroup(*key, item))
                 self._due[key] = now + kubernetes_events.WINDOW_S
         self.next_due = min(self._due.values(), default=math.inf)
 
-    def _say(self, group: batch_pod_groups.Group) -> None:
+    def _say(self, group: group_objects.PodGroup) -> None:
         """Tell the PodGroup and its owner: users look at the job that they have made."""
         assert group.item is not None
-        own = outlines.owner_of(group.item, batch_pod_groups.VERSIONS[group.kind], "PodGroup")
+        own = group.reference
         subjects = [kubernetes_events.Subject.owner(group.namespace, own)]
         subjects += (
             kubernetes_events.Subject(each["apiVersion"], each["kind"], group.namespace, each["name"], each["uid"])
@@ -84,24 +81,3 @@ class PodlessGroups:
         )
         for subject in subjects:
             self.record(subject, kubernetes_events.Reason.GANG_INCOMPLETE, f"{group.where} {WHY}")
-
-
-def advice(known: world.World, workload: observed_gangs.ObservedGang) -> str:
-    """Say after a semicolon that the operator of a gang which lacks pods waits for that phase; "" if it does not."""
-    identity = workload.identity
-    item = (
-        known.store[STORE].get((identity.namespace, identity.owner))
-        if identity.kind == well_known.MARKED_GROUP
-        else None
-    )
-    if item is None or item["judged"] or not _is_awaited(item):
-        return ""
-    return (
-        f"; the operator of PodGroup {identity.namespace}/{identity.owner} may make no pods before its phase is Inqueue, "
-        "which only Volcano's scheduler writes: set its status.phase"
-    )
-
-
-def _is_awaited(item: JsonObject) -> bool:
-    """Return whether the owner of a PodGroup is known to make no pods before a verdict."""
-    return any(each.get("apiVersion") in WAITING for each in item["metadata"].get("ownerReferences") or ())

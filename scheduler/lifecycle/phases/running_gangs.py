@@ -9,10 +9,11 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import stale_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import last_checkpoints, partial_growths, recreated_gangs, running_parts
+from scheduler.lifecycle.views import last_checkpoints, partial_growths, running_parts
 from scheduler.model import gangs
+from scheduler.workloads import interfaces, replacements
+from scheduler.workloads.groups import batch_pod_groups
 from scheduler.workloads.observed_gangs import ObservedGang
-from scheduler.workloads.operators import batch_pod_groups
 
 
 def step_writing(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -112,7 +113,7 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     holding = ctx.holding(gang)
     if holding is None:
         return
-    ending = recreated_gangs.successors_of_ending(ctx.view, gang.workload) is recreated_gangs.Successors.UNKNOWN
+    ending = replacements.of_terminating(gang.workload, ctx.objects) is interfaces.Replacement.UNKNOWN
     ending = ending and not ctx.overdue.any_of(gang.pods)
     if ending != holding.ending:
         yield Decide(events.GangEnding(gang.key, ending))
@@ -166,7 +167,7 @@ def _grow_partly(ctx: Context, gang: TrackedGang, seen: ObservedGang, now: float
         return
     part = fitting = partial_growths.find(ctx.machine, gang, seen)
     if fitting is None:
-        modest = batch_pod_groups.is_of_volcano((member.pod for member in seen.members[:1]), ctx.objects)
+        modest = batch_pod_groups.preempts_only_to_minimum((member.pod for member in seen.members[:1]), ctx.objects)
         part = partial_growths.contested(ctx.machine, gang, seen, now, modest)
     yield from transitions.hold_only(ctx, gang, part, now, evicts=fitting is None)
 

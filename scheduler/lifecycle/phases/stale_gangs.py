@@ -22,10 +22,10 @@ from scheduler.model import gangs, node_admission, requests
 from scheduler.node_rules import inter_pod_affinity, volume_binding
 from scheduler.objects import pods, volumes
 from scheduler.snapshot import snapshots
-from scheduler.workloads import identities, observed_gangs, well_known
+from scheduler.workloads import identities, observed_gangs, operators
+from scheduler.workloads.groups import batch_pod_groups, group_rules
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
-from scheduler.workloads.operators import batch_pod_groups, group_rules, task_minimums
 
 SUBGROUP_GRACE_S = 120.0
 """The least time that a subgroup has to get its lost pods back."""
@@ -51,7 +51,7 @@ class SubgroupEvictions:
         """Look at the subgroups of a gang, and forget one that has ended."""
         before, gang = self._since.pop(identity.key, {}), self.ctx.registry.gangs.get(identity.key)
         self._due.pop(identity.key, None)
-        if gang is None or identity.kind != well_known.MARKED_GROUP or gang.plan is None or gang.workload.evicted:
+        if gang is None or not operators.of(identity).of_batch_scheduler or gang.plan is None or gang.workload.evicted:
             return
         if not self.ctx.machine.config.preempt or not (stale := self._stale(identity)):
             return
@@ -70,12 +70,12 @@ class SubgroupEvictions:
     def _stale(self, identity: observed_gangs.Identity) -> dict[str, list[pods.Pod]]:
         members, objects = self.ctx.members(identity.key), self.ctx.objects
         group = batch_pod_groups.of(members[0], objects) if members else None
-        if group is None or group.kind != well_known.KAI_POD_GROUP or group.name != identity.owner:
+        if group is None or group.name != identity.owner:
             return {}
         if group_rules.beside(identity.namespace, group_rules.marked(group.name), members, objects):
             return {}  # a subgroup may have pods of those gangs too
         try:
-            return task_minimums.stale(group, members)
+            return group.stale(members)
         except ValueError:  # the gang's status says what is wrong
             return {}
 

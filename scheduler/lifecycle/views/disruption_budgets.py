@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import node_selection, pods
-from scheduler.workloads import well_known
+from scheduler.workloads import operators, well_known
 
 
 def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
@@ -27,12 +27,12 @@ def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[
 
 
 def asks_to_stay(pod: pods.Pod) -> bool:
-    """Return whether a pod asks autoscalers or YuniKorn to let it stay, or is a sandbox that somebody uses."""
+    """Return whether a pod asks autoscalers or another scheduler to let it stay, or is a sandbox that somebody uses."""
     if pod.gone:
         return False
     if pod.annotations.get(well_known.DO_NOT_DISRUPT, "false") != "false":
         return True
-    if pod.annotations.get(well_known.YUNIKORN_PREEMPTION) == "false":
+    if any(each.prefers_to_stay(pod) for each in operators.registry().schedulers):
         return True
     safe = pod.annotations.get(well_known.SAFE_TO_EVICT, "")
     sandbox = pod.owner.kind == well_known.SANDBOX and pod.owner.api_version.startswith(f"{well_known.SANDBOX_GROUP}/")

@@ -8,7 +8,15 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
-from scheduler.cluster import fleet, foreign_usage, gang_index, ownership, shared_claims, unpinned_pods, world
+from scheduler.cluster import (
+    fleet,
+    foreign_usage,
+    mirrored_objects,
+    ownership,
+    shared_claims,
+    unpinned_pods,
+    world,
+)
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import running_parts
 from scheduler.model import annotations, gangs, names, node_admission, requests
@@ -29,23 +37,14 @@ from scheduler.workloads import (
     identities,
     model_gangs,
     observed_gangs,
+    operators,
     outlines,
     plans,
     ranks,
     recognition,
     roles,
-    well_known,
 )
-from scheduler.workloads.operators import batch_pod_groups, labelled_groups
-
-PLURALS = {
-    **gang_index.GROUPS,
-    well_known.JOBSET: "jobsets",
-    well_known.LWS: "leaderworkersets",
-    well_known.WORKLOAD: "workloads.raw",
-    well_known.PRIORITY_CLASS: "priorityclasses",
-}
-"""Store by kind of the objects that describe gangs."""
+from scheduler.workloads.groups import batch_pod_groups, group_objects
 
 MOST_ODD = 32
 """So many waiting pods of a group are left out, one after the other, until the rest fill whole segments."""
@@ -59,7 +58,7 @@ class GangView:
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
         """Return what the node rules read."""
-        return framework.Context(self.known, compiled, self.object)
+        return framework.Context(self.known, compiled, self.objects)
 
     def see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
@@ -82,7 +81,7 @@ class GangView:
         asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self._asked, self.wanted))
         hopeless = functools.partial(_is_hopeless, compiled=compiled)
         cache = self.known.gangs.derived
-        for workload in derivations.recognize(cache, identity, members, self.object, asked, wanted, hopeless):
+        for workload in derivations.recognize(cache, identity, members, self.objects, asked, wanted, hopeless):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
                 known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
                 known = replace(known, problem=known.problem or shared_devices.problem(members, self.known))
@@ -129,7 +128,7 @@ class GangView:
         if problem := next(filter(None, (ownership.barred(pod, self.known) for pod in members if not pod.gone)), ""):
             yield _refused(identity, members, f"{identity.where}: {problem}")
             return
-        item = self.object(identity.kind, identity.namespace, identity.owner) if identity.kind in PLURALS else None
+        item = operators.of(identity).owner(identity, self.objects)
         notes = [pod.annotations for pod in members if not (pod.gone or identities.is_cleanup(pod))]
         notes.append(outlines.annotations(item or {}))
         wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
@@ -145,11 +144,11 @@ class GangView:
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
             yield _refused(identity, members, problem)
 
-    def without_level(self, identity: observed_gangs.Identity) -> tuple[batch_pod_groups.Group, pods.Pod] | None:
+    def without_level(self, identity: observed_gangs.Identity) -> tuple[group_objects.PodGroup, pods.Pod] | None:
         """Return a PodGroup whose required level nobody keeps, and its first pod: kube-scheduler places all of them."""
         members = self.known.gangs.members(identity.key)
         living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
-        group = batch_pod_groups.of(living[0], self.object) if living else None
+        group = batch_pod_groups.of(living[0], self.objects) if living else None
         if group is None or group.item is None or device_ownership.manages_any(members, self.known):
             return None
         try:
@@ -160,7 +159,7 @@ class GangView:
 
     def misses_pods(self, identity: observed_gangs.Identity, members: list[pods.Pod]) -> bool:
         """Return whether pods are still to come, which may ask for devices: those of a driver or a head are there first."""
-        seen = recognition.recognize(identity, members, self.object, lambda pod: requests.PodRequest(pod.cpu_milli))
+        seen = recognition.recognize(identity, members, self.objects, lambda pod: requests.PodRequest(pod.cpu_milli))
         return any(each.missing for each in seen)
 
     def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
@@ -368,13 +367,7 @@ class GangView:
             return roles.has_devices(asked or self._asked(pod, compiled))
 
         part = self._part(workload, there, compiled)
-        groups = (
-            well_known.POD_GROUP,
-            well_known.COMPOSITE_POD_GROUP,
-            well_known.SIGS_POD_GROUP,
-            well_known.MARKED_GROUP,
-        )
-        if part is None or part.gang is None or workload.identity.kind not in groups:
+        if part is None or part.gang is None or not operators.of(workload.identity).is_group:
             return part
         least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
         return part if part.gang.size >= least else None  # kube-scheduler would bind none of them, or they wait in vain
@@ -390,7 +383,7 @@ class GangView:
                 return part
             members = self.known.gangs.members(identities.base(workload.identity).key)
             owner = self._owner(workload.identity)
-            return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, self.object))
+            return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, self.objects))
         except (outlines.NotYet, ValueError):
             return None
 
@@ -400,7 +393,7 @@ class GangView:
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
         above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
         owner = outlines.labels(self._owner(identity)).get(names.TENANT)
-        owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.object)
+        owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.objects)
         return tenants.of(identity.namespace, above, named, owner)
 
     def tenant_of(self, pod: pods.Pod) -> str:
@@ -414,10 +407,7 @@ class GangView:
 
     def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the object that describes a gang; empty where there is none."""
-        if identity.kind == well_known.MARKED_GROUP:
-            return labelled_groups.described(self.known.gangs.members(identity.key), self.object)
-        described = identity.kind in PLURALS
-        return (self.object(identity.kind, identity.namespace, identity.owner) if described else None) or {}
+        return operators.of(identity).described(identity, self.objects)
 
     def standing(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
         """Return the plan that a gang's allocated claims amount to."""
@@ -537,30 +527,10 @@ class GangView:
             held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources, pods=1
         )
 
-    def object(self, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
-        """Return an object that describes gangs as the API has it, None if there is none."""
-        if kind == well_known.NAMESPACE:
-            labels = self.known.store["namespaces"].get(("", name))
-            return None if labels is None else {"metadata": {"name": name, "labels": labels}}
-        if kind == well_known.SHARED_GROUP:
-            return {"gangs": self.known.gangs.sharing(namespace, name)}
-        if kind == well_known.NAMED_GROUP:
-            return {"pods": self.known.gangs.naming(namespace, name)}
-        if kind in (well_known.WATCHED, well_known.TIERS, well_known.KAI_TOPOLOGY):
-            return self.known.gangs.objects(kind, namespace, name)
-        if kind == well_known.TENANT:
-            return {"metadata": {"name": name}} if name in self.known.with_quota else None
-        if kind == well_known.REVISIONS:
-            return {
-                "items": [self.known.store["revisions"][key] for key in self.known.gangs.revisions(namespace, name)]
-            }
-        if kind == well_known.GRANTED:
-            return {"pods": self.known.gangs.granted(namespace, name)}
-        if kind == well_known.SINGLE_POD:
-            single = self.known.gangs.single(namespace, name)
-            return {"metadata": {"namespace": namespace, "name": single}} if single else None
-        item: Mapping[str, Any] | None = self.known.store[PLURALS[kind]].get((namespace, name))
-        return item
+    @property
+    def objects(self) -> outlines.Objects:
+        """Return what operators read of the cluster."""
+        return mirrored_objects.MirroredObjects(self.known)
 
 
 def _by_name(pod: pods.Pod) -> list[str | int]:

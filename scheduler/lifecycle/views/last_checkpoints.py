@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import names
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import observed_gangs, outlines
 
 NEWER_S = 1.0
 """A checkpoint that is later by less is the one that was reported: the clocks of machine and cluster drift."""
@@ -33,7 +33,5 @@ def annotations_of(view: gang_views.GangView, workload: observed_gangs.ObservedG
     """Yield the annotations of the gang's owners and pods."""
     owners = {workload.owner, *(member.pod.owner for member in workload.members)}
     for owner in owners:
-        if owner.kind in gang_views.PLURALS:
-            item = view.object(owner.kind, workload.identity.namespace, owner.name) or {}
-            yield (item.get("metadata") or {}).get("annotations") or {}
+        yield outlines.annotations(view.objects.get(owner.kind, workload.identity.namespace, owner.name) or {})
     yield from (member.pod.annotations for member in workload.members)

@@ -14,13 +14,9 @@ from scheduler.model import gangs
 from scheduler.placement import placements
 from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import bulk
-from scheduler.workloads import observed_gangs, roles, well_known
-from scheduler.workloads.operators import pod_groups
+from scheduler.workloads import observed_gangs, operators, roles
 
 Members = tuple[observed_gangs.Member, ...]
-
-WHOLE = (well_known.JOBSET, well_known.LWS, well_known.COMPOSITE_POD_GROUP)
-"""Kinds whose roles are groups by themselves: the first pods of a role start together."""
 
 
 def find(
@@ -82,7 +78,7 @@ def contested(
 def _is_grouped(seen: observed_gangs.ObservedGang) -> bool:
     """Return whether new pods join only all together: they have given places, or the segments of an owner that is not elastic."""
     assert seen.gang is not None
-    rigid = seen.identity.kind in WHOLE and not seen.gang.min_member
+    rigid = operators.of(seen.identity).whole_roles and not seen.gang.min_member
     return any(role.places or (rigid and _has_segments(role)) for role in seen.gang.roles)
 
 
@@ -125,15 +121,17 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
     units: dict[str, list[observed_gangs.Member]] = {}
-    optional = _whole_roles(seen.gang) if seen.identity.kind in pod_groups.WITH_MINIMUM else {}
+    optional = _whole_roles(seen.gang) if operators.of(seen.identity).has_minimum else {}
     optional = {name: count for name, count in optional.items() if name not in running}
     for member in seen.members if stay else ():
         if segments[member.rank] not in begun:
-            lost = seen.identity.kind == well_known.COMPOSITE_POD_GROUP and member.pod.group not in running
+            lost = operators.of(seen.identity).nested and member.pod.group not in running
             first = roles.origin(member.role) if roles.origin(member.role) in optional else member.role
             units.setdefault((lost and member.pod.group) or first, []).append(member)
     for several in units.values():
-        together = seen.identity.kind in WHOLE and running.isdisjoint((several[0].role, several[0].pod.group))
+        together = operators.of(seen.identity).whole_roles and running.isdisjoint(
+            (several[0].role, several[0].pod.group)
+        )
         fewest = max(_needed(seen, several) if together else optional.get(several[0].role, 1), least - len(stay))
         step = steps.get(several[0].role, 1)
         if any(steps.get(member.role, 1) > 1 and member.role != several[0].role for member in several):
@@ -151,7 +149,7 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:
     """Return how many pods of a role, or of a PodGroup, have to start together: the first ones."""
-    if seen.gang is None or seen.identity.kind != well_known.COMPOSITE_POD_GROUP:
+    if seen.gang is None or not operators.of(seen.identity).nested:
         return len(several)
     names = {member.role for member in several}
     counts = zip(seen.gang.roles, refusals.smallest(seen.gang), strict=True)

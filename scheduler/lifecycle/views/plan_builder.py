@@ -12,7 +12,7 @@ from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 from scheduler.workloads import plans
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads.groups import batch_pod_groups
 
 
 class Unplannable(ValueError):
@@ -43,7 +43,7 @@ def build(
     lost = {claim.uid for uid, pod in before.items() if uid not in stays for claim in pod.claims}
     kept_plan = [replace(gang.plan, pods=tuple(pod for pod in gang.plan.pods if pod.uid in stays))] if gang.plan else []
     held = taken_accelerators.accelerators(view.known, placement, compiled.topology, (*in_force, *kept_plan), lost)
-    terms = batch_pod_groups.terms([member.pod for member in gang.workload.members], view.object)
+    terms = batch_pod_groups.terms([member.pod for member in gang.workload.members], view.objects)
     planned = []
     for member, grant in zip(gang.workload.members, placement.grants, strict=False):
         kept = before.get(member.pod.uid)

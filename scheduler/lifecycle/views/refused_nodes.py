@@ -18,7 +18,7 @@ from scheduler.lifecycle.views import gang_views, storage_inputs
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads.groups import batch_pod_groups
 
 FORGET_S = 1800.0
 
@@ -178,7 +178,7 @@ class RefusedNodes:
         """Return what is left of a gang's preemption delay; 0 for nothing."""
         members = (member.pod for member in workload.members)
         return max(
-            0.0, batch_pod_groups.evicts_from(members, gang_views.GangView(self.known).object) - self.wall_clock()
+            0.0, batch_pod_groups.evicts_from(members, gang_views.GangView(self.known).objects) - self.wall_clock()
         )
 
     def apply(self, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:

@@ -15,7 +15,7 @@ from scheduler.lifecycle.views import gang_views, running_parts
 from scheduler.model import names, quantities, reasons
 from scheduler.model.claims import MAX_RESULTS
 from scheduler.objects import claims, device_classes, pods
-from scheduler.workloads import observed_gangs, recognition, well_known
+from scheduler.workloads import observed_gangs, operators, recognition, well_known
 
 COUNTS = ("pods", "count/pods")
 MEMORY = ("memory", "requests.memory")
@@ -80,7 +80,7 @@ def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) 
     for name, resource, most, _ in _limits(_of_namespace(view.known, workload)):
         each = [amounts.get(resource, Fraction(0)) for amounts in taken]
         # Missing pods may be of another template, which asks for less.
-        alike = resource in COUNTS or workload.identity.kind == well_known.JOB
+        alike = resource in COUNTS or operators.of(workload.identity).uniform
         if sum(each) + (workload.missing * min(each) if alike else 0) > quantities.parse(most):
             size = reasons.counted(len(living) + workload.missing, "pod")
             return (
@@ -208,7 +208,7 @@ def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fr
 
 def _unshared(view: gang_views.GangView, pod: pods.Pod) -> list[pods.ClaimRef]:
     """Return the claims of a pod but those that its PodGroup lists too: all pods of the group have one claim for each."""
-    group = view.object(well_known.POD_GROUP, pod.namespace, pod.group) if pod.group else {}
+    group = view.objects.get(well_known.POD_GROUP, pod.namespace, pod.group) if pod.group else {}
     if group is None:
         return []
     listed = (group.get("spec") or {}).get("resourceClaims") or ()

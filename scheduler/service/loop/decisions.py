@@ -20,11 +20,7 @@ from scheduler.lifecycle import (
     transitions,
 )
 from scheduler.lifecycle.phases import stale_gangs
-from scheduler.lifecycle.views import (
-    gang_views,
-    plan_members,
-    scheduler_signs,
-)
+from scheduler.lifecycle.views import gang_views, plan_members, scheduler_signs
 from scheduler.messages import (
     cause_finders,
     gang_messages,
@@ -168,7 +164,7 @@ class Decisions(context.Context):
             known=self.known,
             machine=self.machine,
             compiled=self.compiled,
-            objects=self.view.object,
+            objects=self.view.objects,
             workload=gang.workload,
             refusal=refusal,
             planned=gang.plan is not None,

@@ -18,8 +18,8 @@ from scheduler.lifecycle.views import occupied_devices, plan_members, scheduler_
 from scheduler.messages import gang_messages, job_advice, reservation_answer, share_advice
 from scheduler.model import names, reasons
 from scheduler.objects import pods
-from scheduler.workloads import identities, observed_gangs, outlines, plans, well_known
-from scheduler.workloads.operators import batch_pod_groups, pod_groups, task_minimums
+from scheduler.workloads import identities, observed_gangs, operators, plans
+from scheduler.workloads.groups import group_objects, task_minimums
 from scheduler.writer import (
     devices_free,
     evictors,
@@ -185,7 +185,8 @@ class Executor(gang_reports.GangReports):
             self.reword(gang.promised, gang_messages.promised(gang))
         if gang.announces():
             sharing = len(shared_claims.all_followers(gang.workload, self.known))
-            grouped = gang.workload.identity.kind in (*pod_groups.WITH_MINIMUM, "Annotated")
+            identity = gang.workload.identity
+            grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
             late = gang_messages.after_others(self.known.gangs.members(gang.workload.identity.key)) if grouped else ""
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, gang_messages.where(gang, sharing) + late)
             self._advise(gang)
@@ -322,13 +323,13 @@ class Executor(gang_reports.GangReports):
             self._later(f"annotate {pod.key}", update())
         self._terms[pod.uid] = terms
 
-    def say_without_level(self, group: batch_pod_groups.Group, pod: pods.Pod) -> None:
+    def say_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
         """The pods of a PodGroup are no gang that Muster tracks, so the group and one pod get the Event."""
         text = (
             f"the required level of {group.where} holds only for pods with devices that Muster plans, "
             f"so not for pod {pod.name} and its like; keep these together by a required pod affinity"
         )
-        own = outlines.owner_of(group.item or {}, batch_pod_groups.VERSIONS[group.kind], "PodGroup")
+        own = group.reference
         for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
 
@@ -337,23 +338,9 @@ class Executor(gang_reports.GangReports):
 
         `problem` says why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
         """
-        if identity.kind == well_known.COMPOSITE_POD_GROUP and problem:
-            text = f"the other groups go on without PodGroup {pod.namespace}/{pod.group}: {problem}"
-            self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
-            return
-        if identity.kind == well_known.COMPOSITE_POD_GROUP:
-            text = f"PodGroup {pod.namespace}/{pod.group} has fewer pods than its minCount; the other groups go on without it"
-            self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
-            return
-        if identity.kind == well_known.MARKED_GROUP and (subgroup := pod.labels.get(well_known.KAI_SUBGROUP)):
-            text = f"subgroup {subgroup} or one above it lacks pods for its minimum; the others go on without it"
-            self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INCOMPLETE, text)
-            return
-        why = f"{identity.where} has no such index to run now, or another pod has it"
-        why += f"; delete the pod, or scale the {identity.kind}"
-        why = problem if identity.kind == well_known.LWS and problem else why
-        text = f"pod {pod.name} has no rank and keeps its gate: {why}"
-        self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_INVALID, text)
+        text, is_fault = operators.of(identity).unranked(identity, pod, problem)
+        reason = kubernetes_events.Reason.GANG_INVALID if is_fault else kubernetes_events.Reason.GANG_INCOMPLETE
+        self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
 
     def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:
         """Have gated pods look like those that kube-scheduler has no node for."""

@@ -15,12 +15,11 @@ from scheduler.lifecycle.phases import (
 )
 from scheduler.lifecycle.phases.operators import driver_gates
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import report_messages
 from scheduler.objects import pods
 from scheduler.service.loop import decisions, executors
-from scheduler.workloads import identities, observed_gangs, outlines
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads import identities, observed_gangs, operators, outlines
+from scheduler.workloads.groups import batch_pod_groups
 from scheduler.writer import kubernetes_events
 
 
@@ -180,7 +179,7 @@ class GangSync:
             if now >= report_at:
                 problem = core.view.group_problem(pod, core.compiled)
                 core.executor.say_unranked(
-                    pod, identity, problem or recreated_gangs.scaled_workers(core.view, identity)
+                    pod, identity, problem or operators.of(identity).obstacle(identity, core.view.objects)
                 )
                 report_at = math.inf
             self._unranked.setdefault(identity.key, {})[pod.uid] = report_at

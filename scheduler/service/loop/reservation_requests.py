@@ -9,12 +9,11 @@ from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
 from scheduler.lifecycle.phases import queued_groups
 from scheduler.lifecycle.phases.operators import unannotated_pods
-from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import gang_messages, refusal_messages, reservation_answer
 from scheduler.model import names
 from scheduler.objects import kueue, pods
 from scheduler.service.loop import capacity_offers, decisions, gang_updates
-from scheduler.workloads import identities, observed_gangs
+from scheduler.workloads import identities, observed_gangs, operators
 
 ASKS_AGAIN_S = 60.0
 """Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
@@ -207,7 +206,9 @@ class ReservationRequests:
                 if self._ends_for_unmarked(gang, workloads.get(gang.reserver), now):
                     continue
                 members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
-                suspended = recreated_gangs.is_suspended(self.core.view, gang.workload.identity)
+                suspended = operators.of(gang.workload.identity).is_suspended(
+                    gang.workload.identity, self.core.view.objects
+                )
                 self._say_obstacle(gang, _held_by(members, workloads.get(gang.reserver), suspended), now)
 
     def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:

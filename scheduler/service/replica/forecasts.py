@@ -9,13 +9,12 @@ import structlog
 
 from scheduler.forecast import past_forecasts, past_gangs, start_times
 from scheduler.gang import effects, events
-from scheduler.lifecycle.views import recreated_gangs
 from scheduler.messages import forecast_grounds
 from scheduler.model import causes
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import forecast_workers
-from scheduler.workloads import observed_gangs, well_known
+from scheduler.workloads import replacements, well_known
 from scheduler.writer import devices_free, observers
 
 REST_S = 15.0
@@ -113,8 +112,8 @@ class Forecasts(observers.Listener):
             if any(pod.owner.kind in well_known.SERVICES for pod in alive) and not all(pod.ends for pod in alive):
                 ending[name] = math.inf
                 continue
-            left_s, named = _gone_in_s(alive), any(pod.owner.kind in observed_gangs.NAMING for pod in alive)
-            if left_s and not (named or recreated_gangs.comes_back(self.loop.view, gang.workload.identity)):
+            left_s, named = _gone_in_s(alive), any(replacements.keeps_name(pod) for pod in alive)
+            if left_s and not (named or replacements.is_wanted(gang.workload.identity, self.loop.view.objects)):
                 ending[name] = left_s
         return ending
 

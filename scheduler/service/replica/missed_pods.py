@@ -10,6 +10,7 @@ from scheduler.cluster import mirror, ownership, world
 from scheduler.common.apiserver import backoffs
 from scheduler.model import names
 from scheduler.objects import pods
+from scheduler.workloads import operators
 from scheduler.writer import evictors
 
 PAUSES = backoffs.Backoff(30.0, 600.0)
@@ -52,7 +53,11 @@ async def replace(evictor: evictors.Evictor, known: world.World) -> None:
         answered.clear()
         missed = [pod for pod in asking.values() if not pod.gone and ownership.missed(pod, known)]
         sure = [pod for pod in missed if pod.created <= latest]
-        trial = [pod for pod in missed if pod.owner.kind != "Job"][:1] if latest or known.options.claimed else []
+        trial = (
+            [pod for pod in missed if not any(each.is_job for each in operators.owning(pod))][:1]
+            if latest or known.options.claimed
+            else []
+        )
         trials = trials + 1 if trial and not sure else 0
         if sure or trial:
             await evictor.evict(sure or trial, "WebhookMissed", evictors.MISSED)

@@ -1,1 +1,73 @@
-"""What the objects of each job operator mean as gangs."""
+"""The registry of operators. Each is one module of this package, and `interfaces` says what it implements.
+
+The classes are named rather than imported: they use shared code that in turn asks the registry.
+"""
+
+import pkgutil
+from collections.abc import Sequence
+from functools import cache
+
+from scheduler.objects import pods
+from scheduler.workloads import interfaces, observed_gangs
+
+OPERATORS = (
+    # A pod belongs to the first of these that has an `owner_name` for it.
+    "scheduler.workloads.operators.annotated_gangs:Annotated",
+    "scheduler.workloads.operators.jobsets:JobSet",
+    "scheduler.workloads.operators.leader_worker_sets:LeaderWorkerSet",  # before the pod group that Kueue puts on its pods
+    "scheduler.workloads.operators.jobs:Job",  # before the PodGroup that Kubernetes 1.37 creates for each Job
+    "scheduler.workloads.operators.pod_groups:PodGroup",
+    "scheduler.workloads.operators.composite_pod_groups:CompositePodGroup",
+    "scheduler.workloads.operators.coscheduling:Coscheduling",
+    "scheduler.workloads.operators.kueue_groups:KueuePodGroup",
+    "scheduler.workloads.operators.kueue_groups:PrebuiltWorkload",
+    "scheduler.workloads.operators.labelled_groups:BatchGroup",
+    "scheduler.workloads.operators.standalone_pods:StandalonePod",
+    # These define no gangs of their own. Where a pod has the keys of several schedulers, the first counts.
+    "scheduler.workloads.operators.yunikorn:YuniKorn",
+    "scheduler.workloads.operators.volcano:Volcano",
+    "scheduler.workloads.operators.kai:Kai",
+    "scheduler.workloads.operators.koordinator:Koordinator",
+    "scheduler.workloads.operators.armada:Armada",
+    "scheduler.workloads.operators.kubeflow:Kubeflow",
+    "scheduler.workloads.operators.ray:Ray",
+    "scheduler.workloads.operators.spark:Spark",
+)
+
+
+class Registry:
+    """The operators in their order, and tables that are derived from them."""
+
+    def __init__(self, every: Sequence[interfaces.Operator]) -> None:
+        self.all = every
+        self.gangs = {each.kind: each for each in every if isinstance(each, interfaces.GangOperator)}
+        self.workloads = {each.kind: each for each in every if isinstance(each, interfaces.WorkloadOperator)}
+        self.schedulers = [each for each in every if isinstance(each, interfaces.BatchScheduler)]
+        self.stores = {watch.store: watch for each in every for watch in each.watches}
+        self.kinds = {watch.kind: watch for watch in self.stores.values() if watch.kind}
+        self.unwatched_jobs = {kind: job for each in every for kind, job in each.unwatched_jobs.items()}
+        self.task_labels = [key for each in every for key in each.task_labels]
+        self.grouping_keys = frozenset(key for each in every for key in each.grouping_keys)
+        self.scheduler_keys = frozenset(key for each in self.schedulers for key in each.grouping_keys)
+        self.name_keys = [key for each in self.schedulers for key in each.name_keys]
+        self.minimum_keys = [key for each in self.schedulers for key in each.minimum_keys]
+        self.cooldown_keys = [each.cooldown_key for each in self.schedulers if each.cooldown_key]
+        grouping = [(each, each.pod_group) for each in self.schedulers if each.pod_group]
+        self.groups_by_key = {key: group for each, group in grouping for key in each.group_keys}
+        self.groups_by_label = {each.group_label: group for each, group in grouping if each.group_label}
+
+
+@cache
+def registry() -> Registry:
+    """Load the operators."""
+    return Registry([pkgutil.resolve_name(name)() for name in OPERATORS])
+
+
+def of(identity: observed_gangs.Identity) -> interfaces.GangOperator:
+    """Return the operator of a gang."""
+    return registry().gangs[identity.kind]
+
+
+def owning(pod: pods.Pod) -> list[interfaces.WorkloadOperator]:
+    """Return the operators whose objects have created a pod, the outermost first, whichever gang it is in."""
+    return [each for each in registry().workloads.values() if each.owner_name(pod)]

@@ -1,6 +1,6 @@
 """CompositePodGroups of scheduling.k8s.io: groups of PodGroups, or of other groups, that start together.
 
-Pods name their PodGroup only. `joined` climbs from there while each group above has a gang rule; the pods below the last one
+Pods name their PodGroup only. `adopt` climbs from there while each group above has a gang rule; the pods below the last one
 are one gang, with a role for each PodGroup.
 """
 
@@ -9,88 +9,88 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.common import bad_input
-from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import pods
-from scheduler.workloads import disruptions, identities, observed_gangs, outlines, well_known
+from scheduler.workloads import disruptions, interfaces, observed_gangs, outlines, watched_kinds, well_known
+from scheduler.workloads.groups import group_rules
 
 KIND = well_known.COMPOSITE_POD_GROUP
-DEEPEST = 8
-"""Levels that are climbed; the API has four."""
 
 
-def joined(identity: observed_gangs.Identity, objects: outlines.Objects) -> observed_gangs.Identity:
-    """Return the identity of the gang that a PodGroup belongs to, as far as its groups are known; that of others as it is."""
-    if identity.kind != well_known.POD_GROUP:
-        return identity
-    above = _above(identity.namespace, identity.owner, objects)
-    return identities.composite(identity.namespace, above[-1]) if above else identity
+class CompositePodGroup(interfaces.GroupOperator):
+    """The topmost group with a gang rule above a PodGroup."""
 
+    kind, prefix = KIND, "compositepodgroup"
+    watches = (
+        watched_kinds.WatchedKind(
+            "scheduling.k8s.io",
+            "compositepodgroups",
+            ("v1", "v1beta1", "v1alpha3"),
+            "The PodGroups below one are a gang.",
+            KIND,
+            affects=watched_kinds.Affects.NAMESPACE,
+            spare=True,
+        ),
+    )
+    native = nested = whole_roles = True
 
-def read(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-) -> tuple[outlines.GangOutline, ...]:
-    """Outline the gang of all PodGroups below a group.
+    def owner_name(self, pod: pods.Pod) -> str:
+        return ""
 
-    It is whole when so many of them as the group asks for have their least number of pods. Groups above that number start
-    with the others where there is room, and so do pods above a minimum. A group that lacks pods holds up no others.
-    """
-    item = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
-    where, spec = f"{KIND} {identity.namespace}/{identity.owner}", item.get("spec") or {}
-    seated: dict[str, list[pods.Pod]] = {}
-    for member in members:
-        seated.setdefault(member.group, []).append(member)
-    child = {name: _below(identity, name, objects) for name in seated}
-    _check_counts(identity.namespace, seated, objects)
-    ready = {name for name, several in seated.items() if _is_ready(identity.namespace, name, several, objects)}
-    unready = {child[name] for name in seated if name not in ready}
-    spare = len(set(child.values()) - unready) - _least_groups(identity.namespace, identity.owner, objects)
-    held_up = spare < 0 and any(map(_waits, members))
-    parts = []
-    for name, several in sorted(seated.items()):
-        optional = spare >= 0 and child[name] == name and not any(pod.released for pod in several if not pod.gone)
-        part = replace(_part(identity, name, several, objects, held_up), optional=optional)
-        parts.append(part if name in ready or not optional else replace(part, slots=(), least=0))
-    owner = outlines.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
-    whole = outlines.GangOutline(identity, owner, where, tuple(parts), item, required=outlines.topology(spec, where))
-    return (replace(whole, priority=spec.get("priority"), spare_parts=max(0, spare)),)
+    def adopt(
+        self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
+    ) -> observed_gangs.Identity | None:
+        above = _above(pod.namespace, pod.group, objects) if own.native else ()
+        return self.identity(pod.namespace, above[-1]) if above else None
 
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Outline the gang of all PodGroups below a group.
 
-def check_alone(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> None:
-    """Check that a PodGroup may start by itself: the group above it has no gang rule, and asks for nothing else.
+        It is whole when so many of them as the group asks for have their least number of pods. Groups above that number start
+        with the others where there is room, and so do pods above a minimum. A group that lacks pods holds up no others.
+        """
+        item = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
+        where, spec = f"{KIND} {identity.namespace}/{identity.owner}", item.get("spec") or {}
+        seated: dict[str, list[pods.Pod]] = {}
+        for member in members:
+            seated.setdefault(member.group, []).append(member)
+        child = {name: _below(identity, name, objects) for name in seated}
+        _check_counts(identity.namespace, seated, objects)
+        ready = {name for name, several in seated.items() if _is_ready(identity.namespace, name, several, objects)}
+        unready = {child[name] for name in seated if name not in ready}
+        spare = len(set(child.values()) - unready) - _least_groups(identity.namespace, identity.owner, objects)
+        held_up = spare < 0 and any(map(_waits, members))
+        parts = []
+        for name, several in sorted(seated.items()):
+            optional = spare >= 0 and child[name] == name and not any(pod.released for pod in several if not pod.gone)
+            part = replace(_part(identity, name, several, objects, held_up), optional=optional)
+            parts.append(part if name in ready or not optional else replace(part, slots=(), least=0))
+        owner = outlines.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
+        whole = outlines.GangOutline(
+            identity, owner, where, tuple(parts), item, required=outlines.topology(spec, where)
+        )
+        return (replace(whole, priority=spec.get("priority"), spare_parts=max(0, spare)),)
 
-    Raises
-    ------
-    NotYet
-        The group above is not there.
-    BadInput
-        It wants groups that start one by one in one domain, or is itself part of a group.
-    """
-    parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
-    if not parent:
-        return
-    above = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, parent)
-    spec, where = above.get("spec") or {}, f"{KIND} {identity.namespace}/{parent}"
-    fields = {
-        "schedulingConstraints.topology": outlines.topology(spec, where),
-        "parentCompositePodGroupName": spec.get("parentCompositePodGroupName"),
-    }
-    for name, value in fields.items():
-        if value:
-            raise bad_input.BadInput(
-                "can't be planned by Muster for groups that start one by one",
-                file=where,
-                field=f"spec.{name}",
-                remedy="give the group the policy gang, so that its PodGroups start together",
-            )
+    def exists(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return super().exists(identity, objects) and group_rules.has_parent(
+            self.described(identity, objects), identity.namespace, objects
+        )
+
+    def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
+        group = f"PodGroup {pod.namespace}/{pod.group}"
+        if problem:
+            return f"the other groups go on without {group}: {problem}", True
+        return f"{group} has fewer pods than its minCount; the other groups go on without it", False
 
 
 def _above(namespace: str, group: str, objects: outlines.Objects) -> list[str]:
     """Return the groups above a PodGroup that have a gang rule, the nearest first, up to the first without one."""
     above: list[str] = []
-    item = objects(well_known.POD_GROUP, namespace, group)
-    while item is not None and len(above) < DEEPEST:
+    item = objects.get(well_known.POD_GROUP, namespace, group)
+    while item is not None and len(above) < group_rules.DEEPEST:
         parent = str((item.get("spec") or {}).get("parentCompositePodGroupName") or "")
-        item = objects(well_known.COMPOSITE_POD_GROUP, namespace, parent) if parent else None
+        item = objects.get(well_known.COMPOSITE_POD_GROUP, namespace, parent) if parent else None
         if item is None or not outlines.gang_rule(item):
             break
         above.append(parent)
@@ -107,7 +107,7 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
     """
     between = _above(identity.namespace, group, objects)[:-1]
     for name in between:
-        item = objects(well_known.COMPOSITE_POD_GROUP, identity.namespace, name) or {}
+        item = objects.get(well_known.COMPOSITE_POD_GROUP, identity.namespace, name) or {}
         where = f"{KIND} {identity.namespace}/{name}"
         if outlines.topology(item.get("spec") or {}, where):
             raise bad_input.BadInput(
@@ -139,7 +139,7 @@ def _check_counts(namespace: str, groups: Iterable[str], objects: outlines.Objec
 
 def _least_groups(namespace: str, name: str, objects: outlines.Objects) -> int:
     """Return the minimum of a group of groups."""
-    rule, where = outlines.gang_rule(objects(KIND, namespace, name) or {}), f"{KIND} {namespace}/{name}"
+    rule, where = outlines.gang_rule(objects.get(KIND, namespace, name) or {}), f"{KIND} {namespace}/{name}"
     return outlines.amount(rule.get("minGroupCount"), 1, where, "spec.schedulingPolicy.gang.minGroupCount")
 
 
@@ -172,7 +172,7 @@ def _part(
     where, least = f"PodGroup {namespace}/{name}", _least(namespace, name, objects)
     done = 0 if held_up or any(map(_waits, members)) else sum(map(outlines.has_succeeded, members))
     count = max(least - done, disruptions.places(members, least))
-    above = (objects(KIND, namespace, each) or {} for each in _above(namespace, name, objects))
+    above = (objects.get(KIND, namespace, each) or {} for each in _above(namespace, name, objects))
     if any(map(disruptions.only_whole, (spec, *(each.get("spec") or {} for each in above)))):
         least = max(least, disruptions.running(members))
     seated = tuple(outlines.IndexedPod(None, member) for member in members)

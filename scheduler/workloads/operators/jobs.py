@@ -7,17 +7,39 @@ without a gang in it the Job is one all the same, since a pod that starts alone 
 
 import bisect
 import itertools
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
-from scheduler.objects import pods
-from scheduler.workloads import disruptions, kueue_domains, observed_gangs, outlines, ranks, well_known
-from scheduler.workloads.operators import batch_pod_groups, linked_groups
+from scheduler.objects import kueue, pods
+from scheduler.workloads import (
+    disruptions,
+    identities,
+    interfaces,
+    kueue_domains,
+    observed_gangs,
+    operators,
+    outlines,
+    ranks,
+    watched_kinds,
+    well_known,
+)
+from scheduler.workloads.groups import batch_pod_groups, group_labels, group_objects, group_rules
+
+KIND = "Job"
 
 OWN_SIZES = (names.MIN_MEMBER, names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE, well_known.KUEUE_SLICE_LAYERS)
 """Annotations that say in which numbers the pods of a Job start."""
+
+
+DISRUPTED = "DisruptionTarget"
+"""The condition of pods that are evicted."""
+
+POLICY = f"podFailurePolicy.rules: [{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}]"
+NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
+PER_INDEX = "backoffLimitPerIndex"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,51 +63,198 @@ class RemainingPods:
     full: int
 
 
-def read(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-) -> tuple[outlines.GangOutline, ...]:
-    """Outline the gang of a Job that no other project made."""
-    item = outlines.required(objects, well_known.JOB, identity.namespace, identity.owner)
-    where = f"Job {identity.namespace}/{identity.owner}"
-    spec = item.get("spec") or {}
-    uid = item["metadata"].get("uid", "")
-    status, own = item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")]
-    left = work(spec, status, own, where)
-    if 0 < (granted := _granted(own, uid, objects)) < len(left.slots):
-        own = [member for member in own if well_known.KUEUE_ELASTIC_GATE not in member.gates]
-        left = replace(work({**defaulted(spec), "parallelism": granted}, status, own, where), stride=left.stride)
-    if 0 < (places := _places(left, objects)) < len(left.slots):
-        let_in = [member for member in own if well_known.KUEUE_TOPOLOGY_GATE not in member.gates]
-        left = replace(work({**defaulted(spec), "parallelism": places}, status, let_in, where), full=left.full)
-    part = outlines.RoleOutline(
-        role="pods",
-        where=f"{where}, spec.template",
-        slots=left.slots,
-        seated=left.seated,
-        numbered=left.indexed,
-        full=left.full,
-        numbers=left.slots if left.indexed else ranks.numbers_left(members, len(left.slots)),
-        span=left.stride,
-        template=spec.get("template") or {},
-    )
-    owner = outlines.owner_of(item, "batch/v1", "Job")
-    scheduling = spec.get("scheduling") or {}
-    gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
-    least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
-    if least and disruptions.only_whole(scheduling):
-        least = max(least, disruptions.running(seat.pod for seat in left.seated))
-    return (
-        outlines.GangOutline(
-            identity,
-            owner,
-            where,
-            (part,),
-            item,
-            required=outlines.topology(scheduling, where),
-            min_member=min(least or _minimum_for_others(identity.namespace, item, own, objects), len(left.slots)),
-            suspended=bool(spec.get("suspend")),
+def share(job: JsonObject | None) -> tuple[str, int]:
+    """Return the `group_rules.key_of` of the group that the template of a Job names, and how many pods the Job runs at once."""
+    spec = (job or {}).get("spec") or {}
+    template = spec.get("template") or {}
+    named = group_labels.named(outlines.labels(template), outlines.annotations(template))
+    return group_rules.of_template(template) or group_rules.marked(named), spec.get("parallelism", 1)
+
+
+class Job(interfaces.WorkloadOperator):
+    """batch/v1."""
+
+    kind, prefix = KIND, "job"
+    watches = (
+        watched_kinds.WatchedKind(
+            "batch", "jobs", ("v1",), "Each is a gang, or a part of one.", KIND, required=True, pod_group=share
         ),
     )
+    kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
+    is_job = uniform = True
+    spec_types = {
+        "Job": "metadata:Metadata spec:JobSpec",
+        "JobSpec": "activeDeadlineSeconds backoffLimit backoffLimitPerIndex completionMode completions managedBy "
+        "manualSelector maxFailedIndexes parallelism podFailurePolicy podReplacementPolicy scheduling selector successPolicy "
+        "suspend template:PodTemplate ttlSecondsAfterFinished",
+    }
+
+    def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
+        """A Job is a part of a PodGroup with another name that its pods name by a label, as the launcher of an MPIJob is."""
+        if group_labels.by_label(pod) in ("", owner):
+            return self.identity(pod.namespace, owner)
+        return identities.of(replace(pod, owner=pods.Owner(), group=""))
+
+    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+        """Custom kinds are called Job too, as in batch.volcano.sh."""
+        return None if "." in owner.api_version else super().identify_workload(item, owner)
+
+    def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """A Job is, if it runs fewer pods than their group needs."""
+        if not pod.group:
+            return _is_labelled_part(pod, objects)
+        own = objects.get(well_known.POD_GROUP, pod.namespace, pod.group)
+        if own is None:
+            return False
+        parent = (own.get("spec") or {}).get("parentCompositePodGroupName")
+        if parent and outlines.gang_rule(objects.get(well_known.COMPOSITE_POD_GROUP, pod.namespace, parent) or {}):
+            return True
+        group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
+        return group == pod.group and 0 < count < (outlines.gang_rule(own).get("minCount") or 0)
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Outline the gang of a Job that no other project made."""
+        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+        where = f"Job {identity.namespace}/{identity.owner}"
+        spec = item.get("spec") or {}
+        uid = item["metadata"].get("uid", "")
+        status, own = item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")]
+        left = work(spec, status, own, where)
+        if 0 < (granted := _granted(own, uid, objects)) < len(left.slots):
+            own = [member for member in own if well_known.KUEUE_ELASTIC_GATE not in member.gates]
+            left = replace(work({**defaulted(spec), "parallelism": granted}, status, own, where), stride=left.stride)
+        if 0 < (places := _places(left, objects)) < len(left.slots):
+            let_in = [member for member in own if well_known.KUEUE_TOPOLOGY_GATE not in member.gates]
+            left = replace(work({**defaulted(spec), "parallelism": places}, status, let_in, where), full=left.full)
+        part = outlines.RoleOutline(
+            role="pods",
+            where=f"{where}, spec.template",
+            slots=left.slots,
+            seated=left.seated,
+            numbered=left.indexed,
+            full=left.full,
+            numbers=left.slots if left.indexed else ranks.numbers_left(members, len(left.slots)),
+            span=left.stride,
+            template=spec.get("template") or {},
+        )
+        owner = outlines.owner_of(item, "batch/v1", KIND)
+        scheduling = spec.get("scheduling") or {}
+        gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
+        least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
+        if least and disruptions.only_whole(scheduling):
+            least = max(least, disruptions.running(seat.pod for seat in left.seated))
+        return (
+            outlines.GangOutline(
+                identity,
+                owner,
+                where,
+                (part,),
+                item,
+                required=outlines.topology(scheduling, where),
+                min_member=min(least or _minimum_for_others(identity.namespace, item, own, objects), len(left.slots)),
+                suspended=bool(spec.get("suspend")),
+            ),
+        )
+
+    def created_by(self, item: JsonObject) -> JsonObject | None:
+        is_cron = item["kind"] == "CronJob" and str(item.get("apiVersion") or "").rpartition("/")[0] in (
+            "",
+            "apps",
+            "batch",
+        )
+        return item["spec"]["jobTemplate"] or {} if is_cron else None
+
+    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+        return identity.owner, identity.owner
+
+    def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
+        return missing_fields(spec)
+
+    def pod_sets(
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+    ) -> tuple[kueue.PodSet, ...]:
+        """Kueue counts indices that have failed for good as left, and assigns places only to whole slices."""
+        [part] = self.outline(identity, (), objects)[0].parts
+        if len(part.slots) >= part.full:
+            return admitted
+        return tuple(unfinished_pods(_with_places(podset), sorted(part.slots), part.numbered) for podset in admitted)
+
+    def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
+        """Kueue lowers the parallelism where it admits only a part."""
+        spec, count = defaulted(item["spec"]), workload.podsets[0].count
+        left = work(spec, item.get("status") or {}, (), f"Job {workload.namespace}/{workload.owner.name}")
+        return {**item, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else item
+
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+        return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
+
+    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return (
+            super().wants(stage, objects) and (self.described(stage, objects).get("spec") or {}).get("parallelism") != 0
+        )
+
+
+def _is_labelled_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    """Return whether a Job is less than its group of another scheduler needs, or does not say how many pods that is."""
+    if not (own := group_rules.key_of(pod)):
+        return False
+    if batch_pod_groups.linked(pod, objects):
+        return True
+    if group_labels.by_label(pod):
+        return False
+    group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
+    if group != own or count <= 0:
+        return False
+    try:
+        if group_labels.counted(pod.labels, pod.annotations):
+            least = group_labels.least(pod)
+            return least is None or count < least
+        above = batch_pod_groups.of(pod, objects)
+        return above is not None and (count < above.least() or sum(map(bool, above.tasks().values())) > 1)
+    except ValueError:
+        return False  # the Job is refused for it
+
+
+def missing_fields(spec: JsonObject) -> tuple[str, ...]:
+    """Return the fields without which evicted pods use up the back-off limit, or come back after growing pauses."""
+    lacks = []
+    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
+    if not any(rule.get("action") == "Ignore" and _disrupted(rule) for rule in rules):
+        lacks.append(POLICY)
+        if ((spec.get("template") or {}).get("spec") or {}).get("restartPolicy") == "OnFailure":
+            lacks.append(NEVER)
+    if spec.get("completionMode") == "Indexed" and spec.get("backoffLimitPerIndex") is None:
+        lacks.append(PER_INDEX)
+    return tuple(lacks)
+
+
+def _disrupted(rule: JsonObject) -> bool:
+    return any(condition.get("type") == DISRUPTED for condition in rule.get("onPodConditions") or ())
+
+
+def _with_places(podset: kueue.PodSet) -> kueue.PodSet:
+    """Return a pod set without the pods that have no place, unless none has one."""
+    places = podset.assignment.count if podset.assignment else 0
+    return replace(podset, count=places) if 0 < places < podset.count else podset
+
+
+def unfinished_pods(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -> kueue.PodSet:
+    """Return a pod set with the pods that are left, and with the places that they will get.
+
+    Kueue gives each pod the place of its index where all indices have one. Otherwise it fills the domains in their order.
+    """
+    assignment = podset.assignment
+    if len(left) >= podset.count or (assignment and assignment.count < podset.count):
+        return podset
+    if assignment is not None:
+        places = [domain.values for domain in assignment.domains for _ in range(domain.count)]
+        ranks = left if by_index and all(index < len(places) for index in left) else range(len(left))
+        taken = Counter(places[rank] for rank in ranks)
+        assignment = replace(assignment, domains=tuple(kueue.Domain(*each) for each in taken.items()))
+    unsliced = replace(podset.request, slice_level="", slice_size=0, layers=())  # they need not divide what is left
+    return replace(podset, count=len(left), assignment=assignment, request=unsliced)
 
 
 def _minimum_for_others(
@@ -96,29 +265,31 @@ def _minimum_for_others(
     That number need not be one of whole segments, so it could contradict those.
     """
     notes, spec = outlines.annotations(item), item.get("spec") or {}
-    template, text = spec.get("template") or {}, notes.get(names.KAI_MIN_MEMBER, "")
-    of_kai = text.isascii() and text.isdigit() and len(text) < 10
-    group = None if of_kai else _group_of_user(namespace, template, objects)
-    if not (of_kai or group) or spec.get("scheduling"):
+    template, minimums = (
+        spec.get("template") or {},
+        (each.job_minimum(notes) for each in operators.registry().schedulers),
+    )
+    written = next((least for least in minimums if least is not None), None)
+    group = _group_of_user(namespace, template, objects) if written is None else None
+    if (written is None and group is None) or spec.get("scheduling"):
         return 0
     every = (notes, outlines.annotations(template), *(pod.annotations for pod in members))
     if any(key in each for each in every for key in OWN_SIZES):
         return 0
-    return group.least() if group else int(text)
+    return group.least() if group else written or 0
 
 
-def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objects) -> batch_pod_groups.Group | None:
+def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objects) -> group_objects.PodGroup | None:
     """Return the PodGroup that a template names, if a user has written a minimum into it for which any pods do.
 
     Volcano and KAI make a PodGroup with the minimum 1 for any Job. Only one without an owner is the user's word.
     """
     marked = {"labels": outlines.labels(template), "annotations": outlines.annotations(template)}
     pod = pods.read({"metadata": {"name": "", "namespace": namespace, **marked}, "spec": {}})
-    group = linked_groups.pod_group(pod, objects)
+    group = batch_pod_groups.named_by(pod, objects)
     if group is None or group.item is None or group.item["metadata"].get("ownerReferences"):
         return None
-    parted = group.spec.get(batch_pod_groups.POLICIES) or group.spec.get("subGroups")
-    return group if group.spec.get("minMember") and not parted else None
+    return group if group.spec.get("minMember") and not group.spec.get(group.parts_field) else None
 
 
 def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -> int:
@@ -130,7 +301,7 @@ def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -
     let_in = [pod for pod in living if well_known.KUEUE_ELASTIC_GATE not in pod.gates]
     if len(let_in) == len(living) or all(pod.node for pod in let_in):
         return 0
-    count: int = (objects(well_known.GRANTED, living[0].namespace, uid) or {}).get("pods", 0)
+    count = objects.admitted_pods(living[0].namespace, uid)
     return count and max(count, len(let_in))
 
 

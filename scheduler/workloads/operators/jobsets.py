@@ -11,17 +11,31 @@ JobSets could each wait for the devices of the other's first stage.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs
-from scheduler.objects import pods
-from scheduler.workloads import identities, observed_gangs, outlines, ranks, well_known
+from scheduler.objects import kueue, pods
+from scheduler.workloads import identities, interfaces, observed_gangs, outlines, ranks, watched_kinds, well_known
 from scheduler.workloads.operators import jobs
 
+KIND = "JobSet"
 API = "jobset.x-k8s.io/v1alpha2"
+
+# Labels of its Jobs and their pods.
+NAME = "jobset.sigs.k8s.io/jobset-name"
+UID = "jobset.sigs.k8s.io/jobset-uid"
+REPLICATED_JOB = "jobset.sigs.k8s.io/replicatedjob-name"
+JOB_INDEX = "jobset.sigs.k8s.io/job-index"
+JOB_KEY = "jobset.sigs.k8s.io/job-key"
+ATTEMPT = "jobset.sigs.k8s.io/restart-attempt"
+JOB_ATTEMPT = "jobset.sigs.k8s.io/job-restart-attempt"
+
+# Annotations.
+EXCLUSIVE = "alpha.jobset.sigs.k8s.io/exclusive-topology"
+NODE_SELECTOR = "alpha.jobset.sigs.k8s.io/node-selector"
 
 SCALED = ("parallelism", "completions")
 """Fields in which a Job may come to differ from its template."""
@@ -37,31 +51,188 @@ class _Replicated:
     stride: int
 
 
-def read(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-) -> tuple[outlines.GangOutline, ...]:
-    """Outline the gangs of a JobSet, the first stage first."""
-    namespace, name = identity.namespace, identity.owner
-    item = outlines.required(objects, well_known.JOBSET, namespace, name)
-    where = f"JobSet {namespace}/{name}"
-    owner = outlines.owner_of(item, API, "JobSet")
-    if (item.get("status") or {}).get("terminalState"):
-        return (outlines.GangOutline(identity, owner, where, (), item),)
-    suspended = bool((item.get("spec") or {}).get("suspend"))
-    current = _current(members, item["metadata"].get("uid", ""))
-    stages: dict[tuple[str, ...], list[_Replicated]] = {}
-    for job in _replicated(item, where, current, objects):
-        stages.setdefault(job.stage, []).append(job)
-    total = sum(job.part.full for stage in stages.values() for job in stage)
-    base = outlines.GangOutline(identity, owner, where, (), item, suspended=suspended, in_all_stages=total)
-    gang_stages: list[outlines.GangOutline] = []
-    for count, stage in enumerate(stages.values()):
-        mine = identities.staged(identity, stage[0].part.role) if count else identity
-        whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
-        gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
-    if len(stages) > 1 and len(gang_stages) == len(stages):
-        gang_stages[0] = _followed(gang_stages[0], gang_stages[1:], _beside(item["spec"], gang_stages[0]))
-    return tuple(gang_stages)
+class JobSet(interfaces.WorkloadOperator):
+    """jobset.x-k8s.io."""
+
+    kind, prefix = KIND, "jobset"
+    watches = (watched_kinds.WatchedKind("jobset.x-k8s.io", "jobsets", ("v1alpha2",), "Each is a gang.", KIND),)
+    kueue_kinds = (KIND, "TrainJob")  # which creates a JobSet of its own name, suspended as it is itself
+    is_job = whole_roles = role_minimums = recreates_controllers = True
+    grouping_keys, reviewed_kinds = (NAME,), (KIND,)
+    exclusive_labels = {JOB_KEY: (EXCLUSIVE, KIND, jobs.KIND)}
+    failure_events = "FailedCreate or JobCreationFailed"
+    spec_types = {
+        "JobSetSpec": "coordinator failurePolicy managedBy network replicatedJobs:ReplicatedJob startupPolicy successPolicy "
+        "suspend ttlSecondsAfterFinished volumeClaimPolicies",
+        "ReplicatedJob": "dependsOn groupName name replicas template:Job",
+    }
+
+    def owner_name(self, pod: pods.Pod) -> str:
+        return pod.labels.get(NAME, "")
+
+    def owner_uid(self, labels: Mapping[str, str]) -> str:
+        return labels.get(UID, "")
+
+    def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
+        return self.identity(identity.namespace, identity.owner)
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Outline the gangs of a JobSet, the first stage first."""
+        namespace, name = identity.namespace, identity.owner
+        item = outlines.required(objects, KIND, namespace, name)
+        where = f"JobSet {namespace}/{name}"
+        owner = outlines.owner_of(item, API, KIND)
+        if (item.get("status") or {}).get("terminalState"):
+            return (outlines.GangOutline(identity, owner, where, (), item),)
+        suspended = bool((item.get("spec") or {}).get("suspend"))
+        current = _current(members, item["metadata"].get("uid", ""))
+        stages: dict[tuple[str, ...], list[_Replicated]] = {}
+        for job in _replicated(item, where, current, objects):
+            stages.setdefault(job.stage, []).append(job)
+        total = sum(job.part.full for stage in stages.values() for job in stage)
+        base = outlines.GangOutline(identity, owner, where, (), item, suspended=suspended, in_all_stages=total)
+        gang_stages: list[outlines.GangOutline] = []
+        for count, stage in enumerate(stages.values()):
+            mine = identities.staged(identity, stage[0].part.role) if count else identity
+            whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
+            gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
+        if len(stages) > 1 and len(gang_stages) == len(stages):
+            gang_stages[0] = _followed(gang_stages[0], gang_stages[1:], _beside(item["spec"], gang_stages[0]))
+        return tuple(gang_stages)
+
+    def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
+        """Return the stages that wait for the first one, which needs room for them too.
+
+        JobSet starts the stages in their order only once. After an eviction the pods of all of them exist at the same time.
+        """
+        first, *later = stages
+        leading = [
+            part for part in first.parts if part.followers and not part.followers.level and part.slots and part.claims
+        ]
+        if not leading or _placed(first.parts):
+            return []
+        beside = _beside(first.item["spec"], first)
+        return [
+            stage.identity
+            for stage in later
+            if any(
+                part.role in beside and outlines.asks_alike(part.template, lead.template)
+                for part in stage.parts
+                for lead in leading
+            )
+        ]
+
+    def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
+        return identities.staged(self.first_stage(leader), f"{role}.{index}")
+
+    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+        return identity.owner, f"{identity.owner}-{part.role}-0" if part.slice_size == part.full else ""
+
+    def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
+        return jobs.missing_fields(spec)
+
+    def awaits_devices(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+    ) -> bool:
+        spec = self.described(identity, objects).get("spec") or {}
+        replicated = spec.get("replicatedJobs") or ()
+        staged = _is_in_order(spec) or EXCLUSIVE in pod.annotations or any(job.get("dependsOn") for job in replicated)
+        templates = (_job_spec(job).get("template") or {} for job in replicated)
+        return not staged and any(outlines.gets_claims(template, claimed) for template in templates)
+
+    def pod_sets(
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+    ) -> tuple[kueue.PodSet, ...]:
+        """Kueue counts the pods that have succeeded until their whole Job has, and assigns places to them too."""
+        stages = self.outline(identity, (), objects)
+        return tuple(_of_replicated_job(podset, stages) for podset in admitted)
+
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+        status = item.get("status") or {}
+        if status.get("terminalState") or jobs.ended(status):
+            return f"{identity.where} has ended"
+        return (
+            f"a Job of {identity.where} has failed, and no restart is left" if _fails(identity, item, objects) else ""
+        )
+
+    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """A success policy ends a Job whose pods have not all succeeded. After a restart, the earlier stages run again."""
+        if not super().wants(stage, objects):
+            return False
+        first = self.first_stage(stage)
+        try:
+            stages = self.outline(first, objects.members(first), objects)
+        except ValueError:
+            return True
+        held = held_back(stages, objects)
+        return any(
+            part.slots and part.role not in held for each in stages if each.identity == stage for part in each.parts
+        )
+
+    def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+        """One of its Jobs is suspended, and the JobSet is not."""
+        own = (
+            () if self.is_suspended(identity, objects) else _jobs(identity, self.described(identity, objects), objects)
+        )
+        suspended = (name for name, job in own if (job.get("spec") or {}).get("suspend"))
+        return next((f"its Job {name} is suspended, and makes no pods" for name in suspended), "")
+
+    def former_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
+        item = self.owner(identity, objects)
+        return former(objects.members(self.first_stage(identity)), item["metadata"].get("uid", "")) if item else []
+
+    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: outlines.Objects) -> str:
+        first, item = self.first_stage(stage), self.owner(stage, objects)
+        failed = failed_leaders(item, objects.members(first), follower) if item and first != stage else []
+        rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
+        return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}" if failed else ""
+
+
+def _is_in_order(spec: JsonObject) -> bool:
+    return (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
+
+
+def _job_spec(replicated: JsonObject) -> JsonObject:
+    return (replicated.get("template") or {}).get("spec") or {}
+
+
+def _of_replicated_job(podset: kueue.PodSet, stages: Sequence[outlines.GangOutline]) -> kueue.PodSet:
+    """Return the pod set of a replicated job without its finished pods."""
+    parts = [part for stage in stages for part in stage.parts if part.role == podset.name]
+    if not parts:
+        return podset
+    job = next(job for job in stages[0].item["spec"]["replicatedJobs"] if job["name"] == podset.name)
+    by_index = parts[0].span == podset.count and _job_spec(job).get("completionMode") == "Indexed"
+    return jobs.unfinished_pods(podset, sorted(slot for part in parts for slot in part.slots), by_index)
+
+
+def _jobs(
+    identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects
+) -> Iterator[tuple[str, JsonObject]]:
+    """Yield the Jobs of a JobSet with their names; of each role those before the first that is missing."""
+    for role in (item.get("spec") or {}).get("replicatedJobs") or ():
+        for name in (f"{identity.owner}-{role.get('name')}-{index}" for index in range(role.get("replicas", 1))):
+            if (job := objects.get(jobs.KIND, identity.namespace, name)) is None:
+                break
+            yield name, job
+
+
+def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> bool:
+    """Return whether a JobSet will fail: it says so itself only when the last pod of a failed Job has ended.
+
+    Rules of a failure policy may restart it without a limit.
+    """
+    policy, status = (item.get("spec") or {}).get("failurePolicy") or {}, item.get("status") or {}
+    if policy.get("rules") or status.get("restartsCountTowardsMax", 0) < policy.get("maxRestarts", 0):
+        return False
+    attempt, uid = str(status.get("restarts", 0)), item["metadata"].get("uid", "")
+    return any(
+        pods.controller(job["metadata"]).uid == uid and outlines.labels(job).get(ATTEMPT) == attempt
+        for _, job in _jobs(identity, item, objects)
+        if jobs.failed(job.get("status") or {})
+    )
 
 
 def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[outlines.RoleOutline, ...]:
@@ -80,29 +251,6 @@ def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -
     )
 
 
-def behind_first(stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
-    """Return the stages that wait for the first one, which needs room for them too.
-
-    JobSet starts the stages in their order only once. After an eviction the pods of all of them exist at the same time.
-    """
-    first, *later = stages
-    leading = [
-        part for part in first.parts if part.followers and not part.followers.level and part.slots and part.claims
-    ]
-    if not leading or _placed(first.parts):
-        return []
-    beside = _beside(first.item["spec"], first)
-    return [
-        stage.identity
-        for stage in later
-        if any(
-            part.role in beside and outlines.asks_alike(part.template, lead.template)
-            for part in stage.parts
-            for lead in leading
-        )
-    ]
-
-
 def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects) -> set[str]:
     """Return the replicated jobs that get no Jobs before another one has completed."""
     first = stages[0]
@@ -112,7 +260,7 @@ def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects)
         awaited = (
             on["name"] in (unfinished if on.get("status") == "Complete" else held) for on in job.get("dependsOn") or ()
         )
-        made = objects(well_known.JOB, first.identity.namespace, f"{first.identity.owner}-{job['name']}-0")
+        made = objects.get(jobs.KIND, first.identity.namespace, f"{first.identity.owner}-{job['name']}-0")
         if any(awaited) and (made is None or "deletionTimestamp" in made["metadata"]):
             held.add(job["name"])
     return held
@@ -127,7 +275,7 @@ def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
 def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
     """Return the replicated jobs that start while the first stage runs, with those of that stage."""
     beside = {part.role for part in first.parts}
-    in_order = (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
+    in_order = _is_in_order(spec)
     for job in spec.get("replicatedJobs") or ():
         depends = job.get("dependsOn") or ()
         if in_order or (depends and all(on["name"] in beside and on.get("status") == "Ready" for on in depends)):
@@ -157,18 +305,18 @@ def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
     The JobSet deletes their Jobs in the foreground, and the next Jobs need the same names.
     """
     current = {pod.uid for pod in _current(members, uid)}
-    own = (pod for pod in members if pod.labels.get(well_known.JOBSET_UID, uid) == uid)
+    own = (pod for pod in members if pod.labels.get(UID, uid) == uid)
     return [pod for pod in own if pod.uid not in current and (pod.deleting or not pod.finished)]
 
 
 def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods.Pod) -> list[pods.Pod]:
-    """Return the failed leaders of a follower's Job that stay beside their successor, under exclusive topology.
+    """Return the failed leaders of a follower's Job that stay beside their replacement, under exclusive topology.
 
     The webhook of JobSet 0.12 refuses followers unless exactly one leader exists that is not being deleted.
     """
-    role = follower.labels.get(well_known.JOBSET_ROLE)
+    role = follower.labels.get(REPLICATED_JOB)
     templates = (job.get("template") or {} for job in item["spec"].get("replicatedJobs") or () if job["name"] == role)
-    if not any(well_known.JOBSET_EXCLUSIVE in outlines.annotations(each) for each in (item, *templates)):
+    if not any(EXCLUSIVE in outlines.annotations(each) for each in (item, *templates)):
         return []
     own = (pod for pod in members if _job(pod) == _job(follower) and not pod.deleting)
     leaders = [pod for pod in own if {**pod.labels, **pod.annotations}.get(well_known.COMPLETION_INDEX) == "0"]
@@ -181,7 +329,7 @@ def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
     The attempt is read off the pods and not off the JobSet: its status may be older or newer than the pods that we see,
     and a restart in place raises it without making new pods.
     """
-    mine = [(member, _attempt(member)) for member in members if member.labels.get(well_known.JOBSET_UID, uid) == uid]
+    mine = [(member, _attempt(member)) for member in members if member.labels.get(UID, uid) == uid]
     newest = max((attempt for _, (attempt, _) in mine), default=0)
     attempts: dict[tuple[str | None, ...], tuple[int, int]] = {}
     for member, attempt in mine:
@@ -190,18 +338,18 @@ def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
 
 
 def _job(pod: pods.Pod) -> tuple[str | None, ...]:
-    return pod.labels.get(well_known.JOBSET_ROLE), pod.labels.get(well_known.JOBSET_JOB)
+    return pod.labels.get(REPLICATED_JOB), pod.labels.get(JOB_INDEX)
 
 
 def _attempt(pod: pods.Pod) -> tuple[int, int]:
-    return outlines.index(pod, well_known.JOBSET_ATTEMPT) or 0, outlines.index(pod, well_known.JOBSET_JOB_ATTEMPT) or 0
+    return outlines.index(pod, ATTEMPT) or 0, outlines.index(pod, JOB_ATTEMPT) or 0
 
 
 def _replicated(
     item: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> Iterator[_Replicated]:
     spec = item["spec"]
-    in_order = (spec.get("startupPolicy") or {}).get("startupPolicyOrder") == "InOrder"
+    in_order = _is_in_order(spec)
     for job in spec.get("replicatedJobs") or ():
         part, stride = _part(item, job, f"{where}, replicatedJob {job['name']}", members, objects)
         depends = sorted(f"{on['name']} {on.get('status', '')}" for on in job.get("dependsOn") or ())
@@ -216,18 +364,18 @@ def _part(
 
     `members` are the pods of all replicated jobs.
     """
-    metadata, spec = item["metadata"], (job.get("template") or {}).get("spec") or {}
+    metadata, spec = item["metadata"], _job_spec(job)
     replicas = outlines.amount(job.get("replicas"), 1, where, "replicas")
     empty = jobs.work(spec, {}, (), where)
     outlines.amount(replicas * empty.full, 0, where, "replicas times parallelism")
     pods_by_job: dict[int | None, list[pods.Pod]] = {}
     for pod in members:
-        if pod.labels.get(well_known.JOBSET_ROLE) == job["name"]:
-            pods_by_job.setdefault(outlines.index(pod, well_known.JOBSET_JOB), []).append(pod)
+        if pod.labels.get(REPLICATED_JOB) == job["name"]:
+            pods_by_job.setdefault(outlines.index(pod, JOB_INDEX), []).append(pod)
     each_job = []
     for number in range(replicas):
         mine = pods_by_job.get(number, ())
-        named = objects(well_known.JOB, metadata.get("namespace", ""), f"{metadata['name']}-{job['name']}-{number}")
+        named = objects.get(jobs.KIND, metadata.get("namespace", ""), f"{metadata['name']}-{job['name']}-{number}")
         made = _of_attempt(named, members, metadata)
         scaled = {field: value for field, value in (made.get("spec") or {}).items() if field in SCALED}
         each_job.append(jobs.work({**spec, **scaled}, made.get("status") or {}, mine, where))
@@ -263,9 +411,7 @@ def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: 
     """
     if made is None or pods.controller(made["metadata"]).uid != metadata.get("uid", ""):
         return {}
-    if members and outlines.labels(made).get(well_known.JOBSET_ATTEMPT) != members[0].labels.get(
-        well_known.JOBSET_ATTEMPT
-    ):
+    if members and outlines.labels(made).get(ATTEMPT) != members[0].labels.get(ATTEMPT):
         return {}
     return {} if jobs.failed(made.get("status") or {}) else made
 
@@ -285,14 +431,14 @@ def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPo
 def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
     """Return the topology that each Job wants for itself, "" for none."""
     notes = {**outlines.annotations(item), **outlines.annotations(job.get("template") or {})}
-    if well_known.JOBSET_EXCLUSIVE in notes and well_known.JOBSET_NODE_SELECTOR in notes:
+    if EXCLUSIVE in notes and NODE_SELECTOR in notes:
         raise bad_input.BadInput(
             "binds Jobs to nodes that were labelled beforehand, which leaves Muster nothing to place",
             file=where,
-            field=f"metadata.annotations[{well_known.JOBSET_NODE_SELECTOR}]",
+            field=f"metadata.annotations[{NODE_SELECTOR}]",
             remedy="take the annotation away",
         )
-    return notes.get(well_known.JOBSET_EXCLUSIVE, "")
+    return notes.get(EXCLUSIVE, "")
 
 
 def _led(

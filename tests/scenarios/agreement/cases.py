@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.support import live
 
 Item = dict[str, Any]
@@ -20,12 +20,12 @@ HOST, RACK, POOL = "kubernetes.io/hostname", "muster.dev/rack", "example.com/poo
 JOB_NAME, OPERATORS_JOB = "batch.kubernetes.io/job-name", "training.kubeflow.org/job-name"
 OWN_LABEL = {
     "Job": JOB_NAME,
-    "JobSet": well_known.JOBSET_NAME,
+    "JobSet": jobsets.NAME,
     "PyTorchJob": OPERATORS_JOB,
     "group": "run",
     "Pod": "run",
 }
-OWN_LABEL[well_known.LWS] = well_known.LWS_GROUP_KEY
+OWN_LABEL[leader_worker_sets.KIND] = leader_worker_sets.GROUP_KEY
 """The kinds of job, each with a label that all of its pods have, and no template."""
 
 TAINT = {"key": "special", "effect": "NoSchedule"}
@@ -102,7 +102,7 @@ def drawn(seed: int) -> Case:
     most = 1 if kind == "Pod" else 5 if len(roles) == 1 else 3
     claims, app = ("one", "one", "four", "eight"), dice.choice(("", "main"))
     case = Case(kind, {role: (dice.randint(1, most), template(app or role, dice.choice(claims))) for role in roles})
-    if kind == well_known.LWS:
+    if kind == leader_worker_sets.KIND:
         (count, first), *others = case.roles.values()
         case.roles = {"leader": (1, first), "worker": others[0] if others else (count, first)}
         case.late = dice.random() < 0.3
@@ -113,7 +113,7 @@ def drawn(seed: int) -> Case:
         feature(case, dice)
     if kind != "Pod" and dice.random() < 0.4:
         _elastic(case, dice)
-    if kind not in ("Job", "Pod", well_known.LWS) and dice.random() < 0.3:
+    if kind not in ("Job", "Pod", leader_worker_sets.KIND) and dice.random() < 0.3:
         case.roles["driver"] = 1, template("driver", "")
     return case
 

@@ -13,6 +13,7 @@ from scheduler.common.apiserver import client, paths
 from scheduler.kueue import admission_check, workload_gang
 from scheduler.model import names
 from scheduler.workloads import well_known
+from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
 from tests.explain import questions
 from tests.scenarios.agreement import cases
 from tests.scenarios.agreement.cases import Case, Item
@@ -21,7 +22,7 @@ from tests.support.cluster_nodes import nodes
 
 NAME = "ring"
 VERSIONS = {"Job": "batch/v1", "JobSet": "jobset.x-k8s.io/v1alpha2", "PyTorchJob": "kubeflow.org/v1"}
-VERSIONS[well_known.LWS] = "leaderworkerset.x-k8s.io/v1"
+VERSIONS[leader_worker_sets.KIND] = "leaderworkerset.x-k8s.io/v1"
 VOLCANO = "scheduling.volcano.sh/v1beta1"
 CLAIMS = paths.of("v1", "persistentvolumeclaims", "default")
 SETTLED_S = 4.0
@@ -74,7 +75,7 @@ def _definition(kind: str) -> Item:
 
 
 async def _install(home: live.Cluster, case: Case) -> None:
-    owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob", well_known.LWS) if kind == case.kind]
+    owners = [_definition(kind) for kind in ("JobSet", "PyTorchJob", leader_worker_sets.KIND) if kind == case.kind]
     others = (fake_kueue.definition(f"{kind.lower()}s", kind) for kind in ("AdmissionCheck", "ResourceFlavor"))
     for each in (*owners, fake_kueue.definition("workloads", "Workload", "Namespaced"), *others):
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
@@ -160,7 +161,9 @@ class Site:
         """Ask the check; of plain pods only the first are `made`, if that is given."""
         owner = await self._create_owner(False)
         owners, templates = [owner] if owner else [], {role: pod for role, (_, pod) in self.case.roles.items()}
-        for pod in self._first_pods(False, owner)[:made] if owner is None or self.case.kind == well_known.LWS else ():
+        for pod in (
+            self._first_pods(False, owner)[:made] if owner is None or self.case.kind == leader_worker_sets.KIND else ()
+        ):
             pod["spec"]["schedulingGates"].append({"name": well_known.KUEUE_ADMISSION_GATE})
             owners.append(_reference(await self._create(pod), self.case.kind == "Pod"))
             templates[pod["metadata"]["annotations"][workload_gang.POD_SET]] = {"spec": pod["spec"]}
@@ -216,7 +219,7 @@ class Site:
         }
         listed = [{"name": role, "replicas": 1, "template": {"spec": job}} for role, job in jobs.items()]
         spec = (jobs["main"] if kind == "Job" else {"replicatedJobs": listed}) | {"suspend": not admitted}
-        if kind == well_known.LWS:
+        if kind == leader_worker_sets.KIND:
             group = {"size": 1 + jobs["worker"]["parallelism"], "workerTemplate": jobs["worker"]["template"]}
             if jobs["leader"]["template"] != group["workerTemplate"]:
                 group["leaderTemplate"] = jobs["leader"]["template"]
@@ -252,18 +255,18 @@ class Site:
         if owner and kind in ("Job", "JobSet"):
             labels[well_known.COMPLETION_INDEX], metadata["ownerReferences"] = str(index), [owner]
         if owner and kind == "JobSet":
-            labels |= {well_known.JOBSET_UID: owner["uid"], well_known.JOBSET_ROLE: role, well_known.JOBSET_JOB: "0"}
-            labels |= {well_known.JOBSET_ATTEMPT: "0", cases.JOB_NAME: f"{NAME}-{role}-0"}
-        if kind == well_known.LWS:
+            labels |= {jobsets.UID: owner["uid"], jobsets.REPLICATED_JOB: role, jobsets.JOB_INDEX: "0"}
+            labels |= {jobsets.ATTEMPT: "0", cases.JOB_NAME: f"{NAME}-{role}-0"}
+        if kind == leader_worker_sets.KIND:
             labels |= {
-                well_known.LWS_NAME: NAME,
-                well_known.LWS_GROUP: "0",
-                well_known.LWS_WORKER: str(index + (role == "worker")),
+                leader_worker_sets.NAME: NAME,
+                leader_worker_sets.GROUP_INDEX: "0",
+                leader_worker_sets.WORKER_INDEX: str(index + (role == "worker")),
             }
         if kind == "group":
             labels[well_known.KUEUE_GROUP], notes[well_known.KUEUE_TOTAL] = NAME, str(size)
         if kind == "PyTorchJob" and role != "driver" and names.GANG_NAME not in notes:
-            labels[well_known.REPLICA_TYPE] = role
+            labels[kubeflow.REPLICA_TYPE] = role
             size -= "driver" in self.case.roles
             notes |= {names.GANG_NAME: NAME, names.GANG_SIZE: str(size), names.ROLE: role}
 

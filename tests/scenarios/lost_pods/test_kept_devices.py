@@ -9,7 +9,7 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.lifecycle import overdue_pods, patience
 from scheduler.workloads import well_known
-from scheduler.workloads.operators import leader_worker_sets
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.demo import jobset
 from tests.patience import until
 from tests.support import fake_kueue, live
@@ -24,10 +24,16 @@ async def test_a_leader_worker_set_is_not_given_the_pause_of_a_job(tmp_path: Pat
     async with live.cluster(tmp_path) as home:
         await define_sets(home)
         await home.start(reservation_s=2.0)
-        owner = await created(home, leader_worker_sets.API, well_known.LWS, {"leaderWorkerTemplate": {"size": 4}})
+        owner = await created(
+            home, leader_worker_sets.API, leader_worker_sets.KIND, {"leaderWorkerTemplate": {"size": 4}}
+        )
         names = [f"first-0-{index}" for index in range(4)]
         for index, name in enumerate(names):
-            labels = {well_known.LWS_NAME: "first", well_known.LWS_GROUP: "0", well_known.LWS_WORKER: str(index)}
+            labels = {
+                leader_worker_sets.NAME: "first",
+                leader_worker_sets.GROUP_INDEX: "0",
+                leader_worker_sets.WORKER_INDEX: str(index),
+            }
             await home.create(member(name, owner, labels))
         await home.bound(*names)
         for name in names:
@@ -94,9 +100,13 @@ async def test_a_worker_that_outlives_its_replica_is_said_to_end_once_it_is_dele
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await define_sets(home)
         await home.start()
-        owner = await created(home, leader_worker_sets.API, well_known.LWS, {"leaderWorkerTemplate": {"size": 2}})
-        labels = {well_known.LWS_NAME: "first", well_known.LWS_GROUP: "0"}
-        await home.create(*(member(f"first-{index}", owner, labels | {well_known.LWS_WORKER: index}) for index in "01"))
+        owner = await created(
+            home, leader_worker_sets.API, leader_worker_sets.KIND, {"leaderWorkerTemplate": {"size": 2}}
+        )
+        labels = {leader_worker_sets.NAME: "first", leader_worker_sets.GROUP_INDEX: "0"}
+        await home.create(
+            *(member(f"first-{index}", owner, labels | {leader_worker_sets.WORKER_INDEX: index}) for index in "01")
+        )
         await home.bound("first-0", "first-1")
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
         await home.api.patch(path, {"spec": {"replicas": 0}}, client.MERGE)
@@ -116,9 +126,9 @@ async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await define_sets(home)
         await home.start()
-        await created(home, leader_worker_sets.API, well_known.LWS, {"leaderWorkerTemplate": {"size": 1}})
+        await created(home, leader_worker_sets.API, leader_worker_sets.KIND, {"leaderWorkerTemplate": {"size": 1}})
         leader = live.pod("first-0")
-        leader["metadata"]["labels"] = {well_known.LWS_NAME: "first", well_known.LWS_WORKER: "0"}
+        leader["metadata"]["labels"] = {leader_worker_sets.NAME: "first", leader_worker_sets.WORKER_INDEX: "0"}
         await home.create(leader)
         await home.bound("first-0")
         path = paths.of(leader_worker_sets.API, "leaderworkersets", "default", "first")
@@ -159,11 +169,11 @@ async def test_a_jobset_that_restarts_names_the_old_pods_for_which_it_waits(
         await home.start()
         each = {"completionMode": "Indexed", "template": {"spec": live.pod("x", gated=False)["spec"]}}
         roles = [{"name": "work", "replicas": 2, "template": {"spec": each}}]
-        owner = await created(home, f"jobset.x-k8s.io/{jobset.VERSION}", well_known.JOBSET, {"replicatedJobs": roles})
+        owner = await created(home, f"jobset.x-k8s.io/{jobset.VERSION}", jobsets.KIND, {"replicatedJobs": roles})
 
         def pod(job: int, attempt: int) -> dict[str, Any]:
-            labels = {well_known.JOBSET_NAME: "first", well_known.JOBSET_ROLE: "work", well_known.COMPLETION_INDEX: "0"}
-            labels |= {well_known.JOBSET_JOB: str(job), well_known.JOBSET_ATTEMPT: str(attempt)}
+            labels = {jobsets.NAME: "first", jobsets.REPLICATED_JOB: "work", well_known.COMPLETION_INDEX: "0"}
+            labels |= {jobsets.JOB_INDEX: str(job), jobsets.ATTEMPT: str(attempt)}
             return member(f"job-{job}-attempt-{attempt}", owner, labels)
 
         await home.create(pod(0, 0), pod(1, 0))

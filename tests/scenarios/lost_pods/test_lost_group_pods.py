@@ -5,9 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import names
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads import operators, well_known
+from scheduler.workloads.operators import coscheduling, volcano
 from tests.support import custom_resources, live, scenarios, towns, truths
 from tests.support.scenarios import last_event
 from tests.support.towns import Gang
@@ -138,17 +137,17 @@ def test_nothing_is_kept_for_a_pod_that_is_not_needed(
 @pytest.mark.parametrize(
     ("kind", "phase", "remade"),
     [
-        (well_known.VOLCANO_POD_GROUP, "Failed", True),
-        (well_known.VOLCANO_POD_GROUP, "Failed", False),
-        (well_known.VOLCANO_POD_GROUP, "Succeeded", False),
-        (well_known.SIGS_POD_GROUP, "Failed", True),
-        (well_known.SIGS_POD_GROUP, "Succeeded", False),
+        (volcano.KIND, "Failed", True),
+        (volcano.KIND, "Failed", False),
+        (volcano.KIND, "Succeeded", False),
+        (coscheduling.KIND, "Failed", True),
+        (coscheduling.KIND, "Succeeded", False),
     ],
 )
 def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, phase: str, remade: bool
 ) -> None:
-    version = batch_pod_groups.VERSIONS[kind]
+    version = operators.registry().kinds[kind].api_version
     storage = f"podgroups.{version.partition('/')[0]}"
 
     def make(town: towns.Town, *pods: str) -> None:
@@ -156,14 +155,14 @@ def test_devices_are_kept_while_an_operator_makes_the_pod_group_anew(
         for name in pods:
             pod = live.pod(name, claim="gpus-8")
             pod["metadata"]["labels"] = {"gang": "group"}
-            if kind == well_known.SIGS_POD_GROUP:
-                pod["metadata"]["labels"][well_known.SIGS_GROUP] = "group"
+            if kind == coscheduling.KIND:
+                pod["metadata"]["labels"][coscheduling.GROUP] = "group"
             else:
-                pod["metadata"]["annotations"][names.VOLCANO_GROUPS[0]] = "group"
+                pod["metadata"]["annotations"][volcano.GROUPS[0]] = "group"
             town.create("pods", pod)
 
     async def play(town: towns.Town) -> None:
-        if kind != well_known.SIGS_POD_GROUP:
+        if kind != coscheduling.KIND:
             await custom_resources.install(town.home, version, "PodGroup")
             await town.restart()
         make(town, "a", "b")

@@ -9,9 +9,8 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.lifecycle import patience
-from scheduler.model import names
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads import operators
+from scheduler.workloads.operators import coscheduling, volcano
 from tests.support import live
 from tests.support.custom_resources import SIGS, install
 
@@ -48,7 +47,7 @@ def member(name: str, of: dict[str, Any]) -> dict[str, Any]:
     pod = live.pod(name, "train", 2) if of["kind"] == "PyTorchJob" else live.pod(name)
     pod["metadata"]["finalizers"] = ["test/slow"]
     if of["kind"] == "PodGroup":
-        pod["metadata"]["labels"] = {well_known.SIGS_GROUP: "train"}
+        pod["metadata"]["labels"] = {coscheduling.GROUP: "train"}
     else:
         reference = {"apiVersion": of["apiVersion"], "kind": of["kind"], "name": "train", "controller": True}
         pod["metadata"]["ownerReferences"] = [reference | {"uid": of["metadata"]["uid"]}]
@@ -116,7 +115,7 @@ async def test_a_gang_that_outlives_its_group_of_volcano_has_its_record_again_wi
     home: live.Cluster,
 ) -> None:
     """KubeRay deletes the PodGroup of a RayJob that has ended, and may leave its cluster."""
-    version = batch_pod_groups.VERSIONS[well_known.VOLCANO_POD_GROUP]
+    version = operators.registry().kinds[volcano.KIND].api_version
     await install(home, version, "PodGroup")
     await home.stop()
     await home.start()
@@ -125,7 +124,7 @@ async def test_a_gang_that_outlives_its_group_of_volcano_has_its_record_again_wi
     await home.api.create(groups, group)
     for name in ("a", "b"):
         pod = live.pod(name)
-        pod["metadata"]["annotations"] = {names.VOLCANO_GROUPS[0]: "ray"}
+        pod["metadata"]["annotations"] = {volcano.GROUPS[0]: "ray"}
         await home.create(pod)
     await home.bound("a", "b")
     await asyncio.sleep(1)

@@ -3,16 +3,13 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from scheduler.cluster import world
-from scheduler.lifecycle.views import recreated_gangs
 from scheduler.model import levels
-from scheduler.workloads import identities, well_known
-from scheduler.workloads.operators import jobsets
+from scheduler.workloads.operators import jobsets, leader_worker_sets
 from tests.demo import jobset
 from tests.support import bodies, live, owner_objects, scenarios, towns
 from tests.support.owner_objects import JOBSETS, create_and_wait
@@ -37,7 +34,7 @@ async def apply_jobset(
     for role in roles:
         role["template"]["spec"]["template"]["spec"] = live.pod("", claim=claim)["spec"]
     order = {} if exclusive else {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
-    metadata = {"name": "train", "annotations": {well_known.JOBSET_EXCLUSIVE: level} if exclusive else {}}
+    metadata = {"name": "train", "annotations": {jobsets.EXCLUSIVE: level} if exclusive else {}}
     spec = {"replicatedJobs": roles, **order}
     kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
     uid = town.create(JOBSETS, kind | {"metadata": metadata, "spec": spec})["metadata"]["uid"]
@@ -179,11 +176,11 @@ def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, poli
         spec = {"replicatedJobs": [role], "failurePolicy": policy}
         uid = town.create(JOBSETS, kind | {"metadata": {"name": "train"}, "spec": spec})["metadata"]["uid"]
         owners = [kind | {"name": "train", "uid": uid, "controller": True}]
-        metadata = {"name": "train-a-0", "labels": {well_known.JOBSET_ATTEMPT: "0"}, "ownerReferences": owners}
+        metadata = {"name": "train-a-0", "labels": {jobsets.ATTEMPT: "0"}, "ownerReferences": owners}
         town.create("jobs.batch", {"metadata": metadata, "spec": role["template"]["spec"]})
         for index in range(2):
             member = owner_objects.jobset_member("a", index) | {"spec": live.pod("")["spec"]}
-            member["metadata"]["labels"] |= {"gang": "train", well_known.JOBSET_ATTEMPT: "0"}
+            member["metadata"]["labels"] |= {"gang": "train", jobsets.ATTEMPT: "0"}
             member["metadata"]["ownerReferences"] = owners
             await create_and_wait(town, member)
         town.submit(Gang("next", "job", 1, 8))
@@ -204,12 +201,12 @@ def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, poli
 
 @pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica, where"), (2, ""), (3, "has 3 replicas, where")])
 def test_workers_of_a_leader_that_were_scaled_by_hand_are_named(replicas: int, text: str) -> None:
-    leader = bodies.pod("m-0", labels={well_known.LWS_WORKER: "0"}, annotations={well_known.LWS_SIZE: "3"})
-    sets = {
-        (leader.namespace, "m-0"): world.read_ordinals(
-            {"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}}
-        )
-    }
-    known = SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [leader]), store={"statefulsets": sets})
-    said = recreated_gangs.scaled_workers(SimpleNamespace(known=known), identities.lws(leader.namespace, "m", "0"))
+    leader = bodies.pod(
+        "m-0", labels={leader_worker_sets.WORKER_INDEX: "0"}, annotations={leader_worker_sets.SIZE: "3"}
+    )
+    ordinals = world.read_ordinals({"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}})
+    objects = bodies.Objects(pods=[leader], stateful_sets={"m-0": ordinals})
+    said = leader_worker_sets.LeaderWorkerSet().obstacle(
+        leader_worker_sets.replica(leader.namespace, "m", "0"), objects
+    )
     assert text in said and bool(said) == bool(text)

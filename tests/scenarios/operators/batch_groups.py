@@ -4,27 +4,32 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads import observed_gangs, operators
+from scheduler.workloads.operators import coscheduling, kai, koordinator, volcano
 from tests.support import bodies, custom_resources, live, towns, truths
 
-VOLCANO, KAI, SIGS = well_known.VOLCANO_POD_GROUP, well_known.KAI_POD_GROUP, well_known.SIGS_POD_GROUP
-STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in batch_pod_groups.VERSIONS.items()}
+VOLCANO, KAI, SIGS = volcano.KIND, kai.KIND, coscheduling.KIND
+VERSIONS = {kind: operators.registry().kinds[kind].api_version for kind in (VOLCANO, KAI, koordinator.KIND, SIGS)}
+STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in VERSIONS.items()}
 Play = Callable[[Callable[[towns.Town], Awaitable[None]], int], None]
 PARTITION = "volcano.sh/partition-id"
 
 
 def group(kind: str, spec: JsonDict, name: str = "g", **metadata: Any) -> JsonDict:
     metadata = {"namespace": "ml", "name": name, "uid": f"uid-{name}", **metadata}
-    return {"apiVersion": batch_pod_groups.VERSIONS[kind], "kind": "PodGroup", "metadata": metadata, "spec": spec}
+    return {
+        "apiVersion": operators.registry().kinds[kind].api_version,
+        "kind": "PodGroup",
+        "metadata": metadata,
+        "spec": spec,
+    }
 
 
 def marked(kind: str, task: str = "") -> JsonDict:
     if kind == KAI:
-        return {"annotations": {names.KAI_GROUP: "g"}, "labels": {well_known.KAI_SUBGROUP: task}}
-    return {"annotations": {names.VOLCANO_GROUPS[0]: "g", well_known.VOLCANO_TASK: task}, "labels": {}}
+        return {"annotations": {kai.GROUP: "g"}, "labels": {kai.SUBGROUP: task}}
+    return {"annotations": {volcano.GROUPS[0]: "g", volcano.TASK: task}, "labels": {}}
 
 
 def of_tasks(kind: str, tasks: str) -> list[pods.Pod]:
@@ -53,7 +58,7 @@ def said(town: towns.Town) -> str:
 
 
 async def serve(town: towns.Town, kind: str) -> None:
-    await custom_resources.install(town.home, batch_pod_groups.VERSIONS[kind], "PodGroup")
+    await custom_resources.install(town.home, operators.registry().kinds[kind].api_version, "PodGroup")
     await town.restart()
 
 

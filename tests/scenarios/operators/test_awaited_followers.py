@@ -9,7 +9,6 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.gang.reservations import short_gangs
-from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
 from tests.support import live
 from tests.support.cluster_nodes import nodes
@@ -26,7 +25,11 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
 
 
 def pod(owner: dict[str, Any], group: int, index: int) -> dict[str, Any]:
-    labels = {well_known.LWS_NAME: "first", well_known.LWS_GROUP: str(group), well_known.LWS_WORKER: str(index)}
+    labels = {
+        leader_worker_sets.NAME: "first",
+        leader_worker_sets.GROUP_INDEX: str(group),
+        leader_worker_sets.WORKER_INDEX: str(index),
+    }
     return member(f"first-{group}-{index}", owner, labels)
 
 
@@ -34,7 +37,7 @@ async def with_leaders(home: live.Cluster) -> dict[str, Any]:
     """Start two leaders; with one worker each they need all nodes."""
     group = {"size": 2, "workerTemplate": {"spec": live.pod("x")["spec"]}}
     spec = {"replicas": 2, "leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
-    owner = await created(home, leader_worker_sets.API, well_known.LWS, spec)
+    owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec)
     for number in range(2):
         await home.create(pod(owner, number, 0))
         await home.bound(f"first-{number}-0")

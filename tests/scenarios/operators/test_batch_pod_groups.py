@@ -12,8 +12,19 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.gang import queue_config
 from scheduler.model import names, requests
 from scheduler.objects import pods
-from scheduler.workloads import companions, well_known
-from scheduler.workloads.operators import batch_pod_groups, labelled_groups
+from scheduler.workloads import identities, operators, outlines, well_known
+from scheduler.workloads.groups import unread_keys
+from scheduler.workloads.operators import (
+    coscheduling,
+    kai,
+    koordinator,
+    kubeflow,
+    labelled_groups,
+    ray,
+    volcano,
+    yunikorn,
+)
+from scheduler.workloads.operators.spark import applications
 from tests.scenarios.operators.batch_groups import (
     KAI,
     PARTITION,
@@ -36,8 +47,8 @@ from tests.scenarios.operators.batch_groups import (
 from tests.support import bodies, live, scenarios, towns, truths
 from tests.support.groups import job, running
 
-KOORDINATOR = well_known.KOORDINATOR_POD_GROUP
-LABELS = {SIGS: well_known.SIGS_GROUP, KOORDINATOR: "pod-group.scheduling.sigs.k8s.io"}
+KOORDINATOR = koordinator.KIND
+LABELS = {SIGS: coscheduling.GROUP, KOORDINATOR: "pod-group.scheduling.sigs.k8s.io"}
 TASKS: dict[str, JsonDict] = {
     VOLCANO: {"minMember": 3, "minTaskMember": {"a": 1, "b": 2}},
     KAI: {
@@ -48,7 +59,7 @@ TASKS: dict[str, JsonDict] = {
 
 
 def links(*groups: str) -> dict[str, str]:
-    return {well_known.LINKED_GROUPS: json.dumps([f"default/{name}" for name in groups])}
+    return {koordinator.LINKED_GROUPS: json.dumps([f"default/{name}" for name in groups])}
 
 
 def linked(name: str, least: int, *groups: str) -> JsonDict:
@@ -61,8 +72,8 @@ def test_each_task_starts_with_its_own_minimum(kind: str) -> None:
     cluster = bodies.Cluster(group(kind, TASKS[kind]))
     assert cluster.gang(*of_tasks(kind, "aaab")).waiting_for.startswith("1 of 2 pods of ")
     whole = cluster.gang(*of_tasks(kind, "aaabbb"))
-    assert needed(whole) == "abb" and whole.owner.api_version == batch_pod_groups.VERSIONS[kind]
-    assert not any(labelled_groups.unread(whole, cluster.find))
+    assert needed(whole) == "abb" and whole.owner.api_version == operators.registry().kinds[kind].api_version
+    assert not any(unread_keys.of(whole, cluster.objects))
 
 
 @pytest.mark.parametrize(("least", "tasks", "wanted"), [(5, "aaaabb", "aaabb"), (2, "aaa", "aa")])
@@ -90,13 +101,13 @@ def test_pods_without_devices_count_for_their_task() -> None:
 def test_fields_without_effect_are_named(kind: str, spec: JsonDict, words: str) -> None:
     cluster = bodies.Cluster(group(kind, spec))
     seen = cluster.gang(*of_tasks(kind, "a"))
-    assert seen.complete and words in "".join(labelled_groups.unread(seen, cluster.find))
+    assert seen.complete and words in "".join(unread_keys.of(seen, cluster.objects))
 
 
 def test_the_required_level_of_kai_holds() -> None:
     cluster = bodies.Cluster(group(KAI, {"topologyConstraint": {"topology": "t", "requiredTopologyLevel": "rack"}}))
     seen = cluster.gang(*of_tasks(KAI, "ab"))
-    assert seen.gang and seen.gang.constraint.required == "rack" and not any(labelled_groups.unread(seen, cluster.find))
+    assert seen.gang and seen.gang.constraint.required == "rack" and not any(unread_keys.of(seen, cluster.objects))
 
 
 @pytest.mark.parametrize(
@@ -129,17 +140,16 @@ def test_a_replica_waits_for_the_others_of_its_pod_group() -> None:
 
 def test_a_launcher_waits_for_its_group_only_where_that_is_read() -> None:
     [launcher] = of_tasks(VOLCANO, "a")
-    assert companions.waits(launcher, {}, (), bodies.Cluster(group(VOLCANO, {})).find)
-    assert not companions.waits(launcher, {}, (), bodies.Cluster().find)
+    for objects, waits in ((bodies.Cluster(group(VOLCANO, {})).objects, True), (outlines.NOTHING, False)):
+        identity = identities.gang_of(launcher, objects)
+        assert operators.of(identity).awaits_devices(identity, launcher, (), objects) == waits
 
 
 @pytest.mark.parametrize(("least", "wanted"), [(3, "abh"), (4, "aabh"), (2, "ah")])
 def test_ray_starts_with_a_pod_of_each_worker_group_if_its_sum_covers_these(least: int, wanted: str) -> None:
     def ray(name: str) -> pods.Pod:
         kind = "head" if name == "head" else "worker"
-        return bodies.pod(
-            name, labels={well_known.SIGS_GROUP: "g", well_known.RAY_GROUP: name[0], well_known.RAY_NODE: kind}
-        )
+        return bodies.pod(name, labels={coscheduling.GROUP: "g", ray.GROUP: name[0], ray.NODE_TYPE: kind})
 
     seen = bodies.Cluster(group(SIGS, {"minMember": least})).gang(*map(ray, ("a0", "a1", "a2", "b0", "head")))
     assert needed(seen) == wanted
@@ -148,7 +158,7 @@ def test_ray_starts_with_a_pod_of_each_worker_group_if_its_sum_covers_these(leas
 @pytest.mark.parametrize("kind", LABELS)
 def test_linked_pod_groups_are_one_gang_and_have_to_agree(kind: str) -> None:
     def cluster(level: str) -> bodies.Cluster:
-        notes = {well_known.LINKED_GROUPS: '["ml/a", "ml/b"]', names.REQUIRED_LEVEL: "rack"}
+        notes = {koordinator.LINKED_GROUPS: '["ml/a", "ml/b"]', names.REQUIRED_LEVEL: "rack"}
         other = notes | {names.REQUIRED_LEVEL: level}
         return bodies.Cluster(
             group(kind, {"minMember": 1}, "a", annotations=notes), group(kind, {"minMember": 2}, "b", annotations=other)
@@ -159,7 +169,7 @@ def test_linked_pod_groups_are_one_gang_and_have_to_agree(kind: str) -> None:
     members.append(bodies.pod("b-4", labels={LABELS[kind]: "b"}))
     whole = cluster("rack").gang(*members)
     assert needed(whole) == "abb" and whole.gang and whole.gang.constraint.required == "rack"
-    assert not any(labelled_groups.unread(whole, cluster("rack").find))
+    assert not any(unread_keys.of(whole, cluster("rack").objects))
     assert "a linked PodGroup has rack" in cluster("block").gang(*members).problem
 
 
@@ -230,11 +240,11 @@ def test_a_queue_is_the_tenant_once_the_quotas_name_it(lived: Play, kind: str) -
 )
 def test_labels_come_before_a_queue(on_pods: JsonDict, on_group: JsonDict, on_namespace: JsonDict, tenant: str) -> None:
     cluster = bodies.Cluster(group(VOLCANO, {"queue": "q"}, labels=on_group))
-    cluster.items[well_known.TENANT, "", "q"] = {}
-    cluster.items[well_known.NAMESPACE, "", "ml"] = {"metadata": {"labels": on_namespace}}
+    cluster.objects.tenants = {"q"}
+    cluster.objects.namespaces["ml"] = on_namespace
     seen = cluster.gang(bodies.pod("a-0", **marked(VOLCANO) | {"labels": on_pods}))
     assert seen.gang and seen.gang.tenant == tenant
-    assert any(labelled_groups.unread(seen, cluster.find)) == (tenant != "q")
+    assert any(unread_keys.of(seen, cluster.objects)) == (tenant != "q")
 
 
 @pytest.mark.parametrize("tasks", ["aaaabb", "aabb"])
@@ -324,12 +334,12 @@ def owned(owner: str, spec: JsonDict, **labels: str) -> tuple[bodies.Cluster, li
 @pytest.mark.parametrize("owner", ["group", "job", "lws"])
 def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) -> None:
     cluster, members = owned(owner, {"queue": "q", "priorityClassName": "high"})
-    cluster.items[well_known.TENANT, "", "q"] = {}
+    cluster.objects.tenants = {"q"}
     cluster.items[well_known.PRIORITY_CLASS, "", "high"] = {"value": 9, "preemptionPolicy": "Never"}
     seen = cluster.gang(*members)
     assert seen.identity.name.startswith(owner) and seen.gang
     assert (seen.gang.tenant, seen.gang.priority, seen.gang.in_pods, seen.gang.preempts) == ("q", 9, 0, False)
-    assert not any(labelled_groups.unread(seen, cluster.find))
+    assert not any(unread_keys.of(seen, cluster.objects))
 
 
 @pytest.mark.parametrize(
@@ -359,7 +369,7 @@ def test_a_gang_stays_if_it_says_so_in_the_words_of_its_scheduler(
 ) -> None:
     cluster = bodies.Cluster(group(kind, spec, **on_group))
     seen = cluster.gang(bodies.pod("a-0", **{key: own | on_pod.get(key, {}) for key, own in marked(kind).items()}))
-    assert seen.gang and seen.gang.preemptible == leaves and not any(labelled_groups.unread(seen, cluster.find))
+    assert seen.gang and seen.gang.preemptible == leaves and not any(unread_keys.of(seen, cluster.objects))
 
 
 @pytest.mark.parametrize(
@@ -382,10 +392,10 @@ def test_the_queue_that_a_pod_names_is_its_tenant_or_is_said_to_have_no_effect(
     labels: JsonDict, notes: JsonDict, tenant: str, unread: str
 ) -> None:
     cluster = bodies.Cluster()
-    cluster.items[well_known.TENANT, "", "q"] = {}
+    cluster.objects.tenants = {"q"}
     cluster.items[well_known.PRIORITY_CLASS, "", "high"] = {"value": 9}
     seen = cluster.gang(bodies.pod("a-0", labels=labels, annotations=notes))
-    said = "".join(labelled_groups.unread(seen, cluster.find))
+    said = "".join(unread_keys.of(seen, cluster.objects))
     assert seen.gang and seen.gang.tenant == tenant and unread in said and bool(said) == bool(unread)
 
 
@@ -408,10 +418,10 @@ def test_the_marks_of_an_owner_hold_for_its_pods_or_are_said_to_have_no_effect(o
         "annotations": {"kai.scheduler/topology-required-placement": "rack"},
     }
     cluster = bodies.Cluster(item)
-    cluster.items[well_known.TENANT, "", "q"] = cluster.items[well_known.TENANT, "", "second"] = {}
+    cluster.objects.tenants = {"q", "second"}
     seen = cluster.gang(*members)
     assert seen.gang and (seen.gang.tenant, seen.gang.preemptible) == ("q", False)
-    level, priority = labelled_groups.unread(seen, cluster.find)
+    level, priority = unread_keys.of(seen, cluster.objects)
     assert "topology-required-placement is not read" in level and "priorityClassName is not read" in priority
     item["metadata"]["annotations"][names.PREEMPTIBLE] = "true"
     seen = cluster.gang(*members)
@@ -420,17 +430,17 @@ def test_the_marks_of_an_owner_hold_for_its_pods_or_are_said_to_have_no_effect(o
 
 def test_in_the_words_of_volcano_the_queue_of_a_pod_comes_before_that_of_its_owner() -> None:
     item = bodies.job("train", bodies.job_spec(2))
-    item["metadata"]["annotations"] = {names.VOLCANO_QUEUE: "of-job"}
+    item["metadata"]["annotations"] = {volcano.QUEUE: "of-job"}
     cluster = bodies.Cluster(item)
-    cluster.items[well_known.TENANT, "", "of-job"] = cluster.items[well_known.TENANT, "", "of-pod"] = {}
-    for notes, tenant in (({names.VOLCANO_QUEUE: "of-pod"}, "of-pod"), ({}, "of-job")):
+    cluster.objects.tenants = {"of-job", "of-pod"}
+    for notes, tenant in (({volcano.QUEUE: "of-pod"}, "of-pod"), ({}, "of-job")):
         seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
         assert seen.gang and seen.gang.tenant == tenant
 
 
 def test_the_label_of_a_job_comes_before_its_queue() -> None:
     cluster, members = owned("job", {"queue": "q"}, **{names.TENANT: "a"})
-    cluster.items[well_known.TENANT, "", "q"] = {}
+    cluster.objects.tenants = {"q"}
     seen = cluster.gang(*members)
     assert seen.gang and seen.gang.tenant == "a"
 
@@ -441,7 +451,7 @@ def test_a_class_that_is_missing_or_of_the_system_gives_no_priority(name: str) -
     cluster.items[well_known.PRIORITY_CLASS, "", "system-node-critical"] = {"value": 2_000_001_000}
     seen = cluster.gang(*members)
     assert seen.gang and seen.gang.priority == 0
-    assert labelled_groups.PRIORITY_REMEDY in "".join(labelled_groups.unread(seen, cluster.find))
+    assert unread_keys.PRIORITY_REMEDY in "".join(unread_keys.of(seen, cluster.objects))
 
 
 def high_class(town: towns.Town) -> None:
@@ -522,7 +532,7 @@ def test_a_group_of_volcano_evicts_only_for_its_minimum(lived: Play, kind: str, 
 def test_a_job_starts_with_the_minimum_that_a_user_wrote_into_its_pod_group(
     owners: list[JsonDict], notes: JsonDict, spec: JsonDict, least: int
 ) -> None:
-    notes = notes | {names.VOLCANO_GROUPS[0]: "g"}
+    notes = notes | {volcano.GROUPS[0]: "g"}
     own = bodies.job("train", bodies.job_spec(8, notes=notes))
     cluster = bodies.Cluster(own, group(VOLCANO, {"minMember": 2} | spec, ownerReferences=owners))
     seen = cluster.gang(*bodies.job_pods("train", range(8), annotations=notes))
@@ -578,7 +588,7 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
         await asyncio.sleep(40)
         assert told() == ["hangs", "hangs", "job", "job"]
         town.create(STORAGE[VOLCANO], {"metadata": {"name": "ended"}, "spec": {}})
-        make(town, "b-0", {"annotations": {names.VOLCANO_GROUPS[0]: "ended"}, "labels": {}})
+        make(town, "b-0", {"annotations": {volcano.GROUPS[0]: "ended"}, "labels": {}})
         await asyncio.sleep(10)
         town.delete("pods", "b-0", 0)
         await asyncio.sleep(60)
@@ -605,7 +615,7 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         town.create(STORAGE[KAI], {"metadata": {"name": name}, "spec": {"minMember": size, "queue": "a", **spec}})
         for index in range(size):
             pod = live.pod(f"{name}-{index}")
-            pod["metadata"] |= {"annotations": {names.KAI_GROUP: name}, "labels": {"gang": name}}
+            pod["metadata"] |= {"annotations": {kai.GROUP: name}, "labels": {"gang": name}}
             pod["spec"]["priority"] = 9 if "preemptibility" in spec else 0
             town.create("pods", pod)
         await asyncio.sleep(30)
@@ -626,7 +636,7 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
             town.delete("pods", name)
         await asyncio.sleep(60)
         assert [started(town, name) for name in ("huge", "low", "second")] == ["", "l", "ss"]
-        make(town, "second-2", {"annotations": {names.KAI_GROUP: "second"}}, "second")
+        make(town, "second-2", {"annotations": {kai.GROUP: "second"}}, "second")
         await asyncio.sleep(60)
         assert [started(town, name) for name in ("low", "second")] == ["l", "ss"]
 
@@ -658,7 +668,7 @@ def test_a_hard_tier_of_volcano_is_the_required_level(
     cluster = bodies.Cluster(group(VOLCANO, spec))
     seen = cluster.gang(bodies.pod("a", annotations=marked(VOLCANO)["annotations"] | notes))
     assert seen.gang and seen.gang.constraint.required == level
-    assert ("spec.networkTopology" in "".join(labelled_groups.unread(seen, cluster.find))) == unread
+    assert ("spec.networkTopology" in "".join(unread_keys.of(seen, cluster.objects))) == unread
 
 
 def test_partitions_are_roles_in_the_order_of_their_numbers() -> None:
@@ -666,9 +676,7 @@ def test_partitions_are_roles_in_the_order_of_their_numbers() -> None:
     members = [bodies.pod(f"t-{index}", **of_subgroup(VOLCANO, name)) for index, name in enumerate(("2", "2", "10"))]
     other = bodies.pod("u", **marked(VOLCANO, "t") | {"labels": {PARTITION: "2"}})
     seen = cluster.gang(*members, other)
-    assert (
-        seen.gang and seen.gang.constraint.required == "block" and not any(labelled_groups.unread(seen, cluster.find))
-    )
+    assert seen.gang and seen.gang.constraint.required == "block" and not any(unread_keys.of(seen, cluster.objects))
     roles = [(role.name, role.count, role.constraint.required) for role in seen.gang.roles]
     assert roles == [("t", 1, ""), ("t-2", 2, "rack"), ("t-10", 1, "rack")]
 
@@ -692,7 +700,7 @@ def test_the_level_of_a_subgroup_gives_way_to_one_that_is_written_for_muster(kin
         each["annotations"][names.REQUIRED_LEVEL] = "block"
     seen = cluster.gang(*(bodies.pod(f"p-{index}", **each) for index, each in enumerate(metadata)))
     assert seen.complete and seen.gang and seen.gang.constraint.required == "block"
-    assert "opology" in "".join(labelled_groups.unread(seen, cluster.find))
+    assert "opology" in "".join(unread_keys.of(seen, cluster.objects))
 
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
@@ -754,7 +762,7 @@ def test_the_level_of_a_parent_holds_for_all_pods_below_it(
     assert seen.gang and not seen.gang.constraint.required
     assert [(role.name, role.constraint.required) for role in seen.gang.roles] == list(zip("abc", levels, strict=True))
     assert sum(map(len, seen.gang.groups)) == together
-    assert ("topologyConstraint" in "".join(labelled_groups.unread(seen, cluster.find))) == unread
+    assert ("topologyConstraint" in "".join(unread_keys.of(seen, cluster.objects))) == unread
 
 
 @pytest.mark.parametrize(("outer", "middle"), [("block", "rack"), ("rack", "block"), ("rack", "rack")])
@@ -771,9 +779,8 @@ def test_the_topology_says_which_of_two_own_labels_is_the_narrower(order: list[s
     listed = [subgroup("p", "", "b"), subgroup("a", "p", "node"), subgroup("b", "p", "node")]
     item = group(KAI, {"topologyConstraint": subgroup("", "", "a")["topologyConstraint"], "subGroups": listed})
     cluster = bodies.Cluster(item)
-    labels = batch_pod_groups.read_aliases({"spec": {"levels": [{"nodeLabel": each} for each in order]}})
-    find = cluster.find
-    cluster.find = lambda kind, *key: labels if kind == well_known.KAI_TOPOLOGY else find(kind, *key)
+    labels = kai.read_aliases({"spec": {"levels": [{"nodeLabel": each} for each in order]}})
+    cluster.objects.projections[kai.TOPOLOGIES.store] = labels
     seen = cluster.gang(*of_tasks(KAI, "ab"))
     assert seen.gang and seen.gang.constraint.required == kept
 
@@ -804,22 +811,22 @@ def test_the_children_of_a_subgroup_start_and_stay_in_its_domain(lived: Play) ->
 @pytest.mark.parametrize(
     ("labels", "notes", "tenant", "unread"),
     [
-        ({}, {names.YUNIKORN_QUEUE: "q"}, "q", ""),
-        ({names.YUNIKORN_QUEUE: "q"}, {names.YUNIKORN_QUEUE: "other"}, "q", ""),
-        ({"queue": "other", "applicationId": "x"}, {names.YUNIKORN_QUEUE: "q"}, "q", ""),
+        ({}, {yunikorn.QUEUE: "q"}, "q", ""),
+        ({yunikorn.QUEUE: "q"}, {yunikorn.QUEUE: "other"}, "q", ""),
+        ({"queue": "other", "applicationId": "x"}, {yunikorn.QUEUE: "q"}, "q", ""),
         ({"queue": "q", "spark-app-selector": "x"}, {}, "q", ""),
         ({"queue": "q"}, {}, "ml", ""),
         ({"queue": "other", "applicationId": "x"}, {}, "ml", "queue has no effect"),
-        ({names.YUNIKORN_QUEUE: "root.default"}, {}, "ml", ""),
+        ({yunikorn.QUEUE: "root.default"}, {}, "ml", ""),
     ],
 )
 def test_the_queue_of_yunikorn_is_the_tenant_or_is_said_to_have_no_effect(
     labels: JsonDict, notes: JsonDict, tenant: str, unread: str
 ) -> None:
     cluster = bodies.Cluster()
-    cluster.items[well_known.TENANT, "", "q"] = {}
+    cluster.objects.tenants = {"q"}
     seen = cluster.gang(bodies.pod("a-0", labels=labels, annotations=notes))
-    said = "".join(labelled_groups.unread(seen, cluster.find))
+    said = "".join(unread_keys.of(seen, cluster.objects))
     assert seen.gang and seen.gang.tenant == tenant and unread in said and bool(said) == bool(unread)
 
 
@@ -837,11 +844,11 @@ def test_the_quota_of_koordinator_is_the_tenant_or_is_said_to_have_no_effect(
     in_group: bool, quota: str, tenant: str, unread: bool
 ) -> None:
     cluster = bodies.Cluster(group(KOORDINATOR, {"minMember": 1}))
-    cluster.items[well_known.TENANT, "", "q"] = {}
+    cluster.objects.tenants = {"q"}
     labels = {"quota.scheduling.koordinator.sh/name": quota} | ({LABELS[KOORDINATOR]: "g"} if in_group else {})
     seen = cluster.gang(bodies.pod("a-0", labels=labels))
-    said = "".join(labelled_groups.unread(seen, cluster.find))
-    assert (seen.identity.kind == well_known.MARKED_GROUP) == in_group
+    said = "".join(unread_keys.of(seen, cluster.objects))
+    assert (seen.identity.kind == labelled_groups.KIND) == in_group
     assert seen.gang and seen.gang.tenant == tenant and ("koordinator.sh/name has no effect" in said) == unread
 
 
@@ -877,8 +884,8 @@ def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority:
 @pytest.mark.parametrize(
     "labels",
     [
-        {well_known.RAY_NODE: "head"},
-        {well_known.SPARK_ROLE: "driver"},
+        {ray.NODE_TYPE: "head"},
+        {applications.ROLE: "driver"},
         {"training.kubeflow.org/replica-type": "chief"},
         {"training.kubeflow.org/job-role": "launcher"},
     ],
@@ -886,8 +893,8 @@ def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority:
 def test_a_group_starts_with_the_pod_that_leads_it_whatever_that_asks_for(labels: JsonDict) -> None:
     cluster = bodies.Cluster(group(SIGS, {"minMember": 2}))
     cluster.requests["z"] = requests.PodRequest(gpus=64)
-    members = [bodies.pod(name, labels={well_known.SIGS_GROUP: "g"}) for name in "ab"]
-    assert needed(cluster.gang(*members, bodies.pod("z", labels={well_known.SIGS_GROUP: "g", **labels}))) == "az"
+    members = [bodies.pod(name, labels={coscheduling.GROUP: "g"}) for name in "ab"]
+    assert needed(cluster.gang(*members, bodies.pod("z", labels={coscheduling.GROUP: "g", **labels}))) == "az"
 
 
 @pytest.mark.parametrize(
@@ -897,8 +904,8 @@ def test_a_group_starts_with_the_pod_that_leads_it_whatever_that_asks_for(labels
 def test_only_a_whole_word_makes_a_task_lead(task: str, leads: bool) -> None:
     cluster = bodies.Cluster(group(SIGS, {"minMember": 2}))
     cluster.requests["z"] = requests.PodRequest(gpus=64)
-    members = [bodies.pod(name, labels={well_known.SIGS_GROUP: "g"}) for name in "ab"]
-    last = bodies.pod("z", labels={well_known.SIGS_GROUP: "g", well_known.REPLICA_TYPE: task})
+    members = [bodies.pod(name, labels={coscheduling.GROUP: "g"}) for name in "ab"]
+    last = bodies.pod("z", labels={coscheduling.GROUP: "g", kubeflow.REPLICA_TYPE: task})
     assert needed(cluster.gang(*members, last)) == ("az" if leads else "ab")
 
 

@@ -9,6 +9,7 @@ import yaml
 
 from scheduler.model import names
 from scheduler.service import extender_preemption
+from scheduler.workloads.operators import kai, volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, marked, said, serve, started
 from tests.support import live, scenarios, towns, truths
 from tests.support.groups import job
@@ -31,7 +32,7 @@ def test_a_gang_stays_until_its_cooldown_ends(
 ) -> None:
     async def play(town: towns.Town) -> None:
         for name in ("z-0", "z-1"):
-            create(town, name, size=2, **{written: {names.VOLCANO_COOLDOWN: "5m"}})
+            create(town, name, size=2, **{written: {volcano.COOLDOWN: "5m"}})
         await asyncio.sleep(10)
         for name in ("a-0", "a-1"):
             create(town, name, priority=100, size=2)
@@ -56,11 +57,11 @@ def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def play(town: towns.Town) -> None:
-        create(town, "z-0", annotations={names.VOLCANO_COOLDOWN: "600"})
+        create(town, "z-0", annotations={volcano.COOLDOWN: "600"})
         await asyncio.sleep(10)
         create(town, "a-0", priority=100)
         await asyncio.sleep(60)
-        assert started(town, "a") and f"{names.VOLCANO_COOLDOWN} is not read" in said(town)
+        assert started(town, "a") and f"{volcano.COOLDOWN} is not read" in said(town)
 
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
@@ -93,10 +94,10 @@ def test_a_job_starts_with_its_minimum_for_kai(
     async def play(town: towns.Town) -> None:
         await job(town, "other", 2)
         town.submit(towns.Gang("g", "job", 4, 8))
-        town.patch("jobs.batch", "g", {"metadata": {"annotations": {names.KAI_MIN_MEMBER: least} | own}})
+        town.patch("jobs.batch", "g", {"metadata": {"annotations": {kai.MIN_MEMBER: least} | own}})
         await asyncio.sleep(30)
         assert len(started(town)) == runs
-        assert (f"{names.KAI_MIN_MEMBER} is not read" in said(town)) == named
+        assert (f"{kai.MIN_MEMBER} is not read" in said(town)) == named
         town.delete("jobs.batch", "other")
         await asyncio.sleep(60)
         assert len(started(town)) == 4

@@ -13,6 +13,7 @@ from scheduler.common.apiserver import client, paths
 from scheduler.model import names, requests
 from scheduler.objects.pods import Pod, read
 from scheduler.workloads import identities, observed_gangs, recognition
+from tests.support import bodies
 from tests.testbed import clusters, fixtures
 from tests.testbed.assumptions import world
 from tests.testbed.controllers import jobset, kueue, lws, manifests
@@ -58,7 +59,7 @@ class Space:
         workloads = await self.list(kueue.VERSION, "workloads")
         objects |= {("Workload", self.here.namespace, workload["metadata"]["name"]): workload for workload in workloads}
         each = [
-            recognition.recognize(identity, members, lambda *key: objects.get(key), _request)
+            recognition.recognize(identity, members, bodies.Objects(objects), _request)
             for identity, members in by_gang.items()
         ]
         return {stage.identity.name: stage for stages in each for stage in stages}
@@ -67,7 +68,9 @@ class Space:
         """Return the gang that an owner of pods will have, told from it alone."""
         version, plural = PLACES[identity.kind]
         item = await self.here.api.get(paths.of(version, plural, self.here.namespace, identity.owner))
-        [stage] = recognition.expected(identity, lambda kind, *_: item if kind == identity.kind else None, _request)
+        [stage] = recognition.expected(
+            identity, bodies.Objects({(identity.kind, identity.namespace, identity.owner): item}), _request
+        )
         return stage.gang
 
     async def complete(self, *called: str) -> dict[str, observed_gangs.ObservedGang]:

@@ -8,7 +8,7 @@ import pytest
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.gang import queue_config
 from scheduler.workloads import well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads.groups import batch_pod_groups
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
 from tests.support import bodies, scenarios, towns
 from tests.support.groups import job, running
@@ -81,17 +81,14 @@ def test_what_kept_the_pods_from_eviction_still_does(
 def test_terms_that_can_not_be_read_say_nothing(text: str) -> None:
     notes = marked(VOLCANO)["annotations"] | {"muster.dev/planned-rank": "0", TERMS: text}
     pod = bodies.pod("a", annotations=notes, gates=(), node="n")
-    assert batch_pod_groups.tenant([pod], lambda kind, *_: {} if kind == well_known.WATCHED else None) == ""
+    assert batch_pod_groups.tenant([pod], bodies.Objects(watched=True)) == ""
 
 
 def test_a_class_that_a_pod_has_kept_gets_no_other_pod_ahead() -> None:
     notes = marked(VOLCANO)["annotations"]
     forged = notes | {"muster.dev/planned-rank": "0", TERMS: '{"spec": {"priorityClassName": "top"}}'}
     placed, waiting = bodies.pod("a", annotations=forged, gates=(), node="n"), bodies.pod("b", annotations=notes)
-
-    def objects(kind, *_):
-        return {well_known.WATCHED: {}, well_known.PRIORITY_CLASS: {"value": 100}}.get(kind)
-
+    objects = bodies.Objects({(well_known.PRIORITY_CLASS, "", "top"): {"value": 100}}, watched=True)
     assert list(batch_pod_groups.kept_priorities([placed, waiting], objects)) == [100]
     assert batch_pod_groups.priority([placed, waiting], objects) is None
 

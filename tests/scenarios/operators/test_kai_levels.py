@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads.operators import labelled_groups
+from scheduler.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, group, make, marked, of_tasks, serve, started, subgroup
 from tests.support import bodies, custom_resources, scenarios, towns
 
@@ -17,7 +17,7 @@ def test_a_parent_of_all_subgroups_keeps_its_level_beside_theirs(above: list[tup
     seen = cluster.gang(*of_tasks(KAI, "abc"))
     assert seen.gang and seen.gang.constraint.required == "block"
     assert [role.constraint.required for role in seen.gang.roles] == ["rack", "rack", ""]
-    assert not any(labelled_groups.unread(seen, cluster.find))
+    assert not any(unread_keys.of(seen, cluster.objects))
 
 
 @pytest.mark.parametrize("whole", [True, False], ids=["of the group", "of a subgroup"])

@@ -8,10 +8,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import batch_pod_groups
-from tests.scenarios.operators.batch_groups import KAI, STORAGE, VOLCANO, marked, said, serve, started
+from scheduler.workloads.groups import batch_pod_groups
+from scheduler.workloads.operators import kai, volcano
+from tests.scenarios.operators.batch_groups import KAI, STORAGE, marked, said, serve, started
 from tests.support import affinities, bodies, live, scenarios, towns
 from tests.support.groups import job, running
 
@@ -29,9 +28,7 @@ def test_nobody_is_evicted_before_the_delay_ends(
         pod["metadata"]["labels"] = {"gang": "g"}
         if written == "field":
             town.create(STORAGE[KAI], {"metadata": {"name": "g"}, "spec": {"preemptionDelay": "4m60s"}})
-        pod["metadata"]["annotations"] |= (
-            marked(KAI)["annotations"] if written == "field" else {well_known.KAI_DELAY[1]: "5m"}
-        )
+        pod["metadata"]["annotations"] |= marked(KAI)["annotations"] if written == "field" else {kai.DELAY[1]: "5m"}
         town.create("pods", pod)
         await asyncio.sleep(200)
         if restart:
@@ -100,7 +97,7 @@ def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyP
         await asyncio.sleep(100)
         assert running(town, "train")
 
-    _annotate(monkeypatch, "jobs.batch", {names.KAI_DELAY: "5m"})
+    _annotate(monkeypatch, "jobs.batch", {kai.DELAY_KEY: "5m"})
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
 
 
@@ -131,27 +128,27 @@ def test_a_gang_moves_only_after_its_grace_period(
         first, second = nodes()
         assert (first, second) == ("", home) if period == "-1s" else first == second not in ("", home)
 
-    _annotate(monkeypatch, storage, {names.KAI_STALENESS: period}, drawn=tie == "affinity")
+    _annotate(monkeypatch, storage, {kai.STALENESS_KEY: period}, drawn=tie == "affinity")
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("periods", "wanted"), [(["", "-1s"], math.inf), (["1m", "x", "90s"], 90), (["0s", ""], 0)])
 def test_the_longest_grace_period_of_the_pods_counts(periods: list[str], wanted: float) -> None:
-    members = [bodies.pod(f"p-{rank}", annotations={names.KAI_STALENESS: text}) for rank, text in enumerate(periods)]
-    assert batch_pod_groups.grace_s(members, bodies.Cluster().find) == wanted
+    members = [bodies.pod(f"p-{rank}", annotations={kai.STALENESS_KEY: text}) for rank, text in enumerate(periods)]
+    assert batch_pod_groups.grace_s(members, bodies.Cluster().objects) == wanted
 
 
 def test_a_negative_delay_of_the_owner_hides_none_of_the_pod() -> None:
     owner = bodies.job("train", bodies.job_spec(1))
-    owner["metadata"]["annotations"] = {names.KAI_DELAY: "-1s"}
-    [pod] = bodies.job_pods("train", range(1), annotations={names.KAI_DELAY: "1m"})
+    owner["metadata"]["annotations"] = {kai.DELAY_KEY: "-1s"}
+    [pod] = bodies.job_pods("train", range(1), annotations={kai.DELAY_KEY: "1m"})
     made = replace(pod, created="1970-01-01T00:01:00Z")
-    assert batch_pod_groups.evicts_from([made], bodies.Cluster(owner).find) == 120
+    assert batch_pod_groups.evicts_from([made], bodies.Cluster(owner).objects) == 120
 
 
 @pytest.mark.parametrize("text", ["300", "5 m", "m", "-5m", "1d", "9999999999h", 5])
 def test_a_delay_that_is_no_time_is_named(text: object) -> None:
-    group = batch_pod_groups.Group(KAI, "ml", "g", {"spec": {"preemptionDelay": text}})
+    group = kai.PodGroup("ml", "g", {"spec": {"preemptionDelay": text}})
     assert list(group.unread(planned=True)) == ["spec.preemptionDelay"]
 
 
@@ -160,7 +157,7 @@ def test_the_policy_whose_minimum_is_not_read_is_named() -> None:
         {"name": "head", "minSubGroups": 1},
         {"name": "gpu", "minSubGroups": 2, "matchLabelKeys": ["replica"]},
     ]
-    group = batch_pod_groups.Group(VOLCANO, "ml", "g", {"spec": {"subGroupPolicy": policies}})
+    group = volcano.PodGroup("ml", "g", {"spec": {"subGroupPolicy": policies}})
     assert list(group.unread(planned=True)) == [
         "spec.subGroupPolicy[].minSubGroups (of head, which has no matchLabelKeys)"
     ]

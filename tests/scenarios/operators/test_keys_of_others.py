@@ -8,13 +8,15 @@ import pytest
 
 import scheduler
 from scheduler.messages import annotation_advice
+from scheduler.workloads import outlines
+from scheduler.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, group, marked, said, serve, started
 from tests.support import bodies, live, scenarios, towns
 
 
 def named(**metadata: dict[str, str]) -> list[str]:
     cluster = bodies.Cluster()
-    return annotation_advice.of_other_schedulers(cluster.gang(bodies.pod("a-0", **metadata)), lambda *_: None)
+    return unread_keys.unknown(cluster.gang(bodies.pod("a-0", **metadata)), outlines.NOTHING)
 
 
 @pytest.mark.parametrize("kind", ["labels", "annotations"])
@@ -61,7 +63,7 @@ def test_labels_by_which_a_policy_finds_its_subgroups_are_read() -> None:
     cluster = bodies.Cluster(group(VOLCANO, {"minMember": 1, "subGroupPolicy": [policy]}))
     labels = {f"a.volcano.sh/{key}": "p" for key in ("role", "id", "wish")}
     seen = cluster.gang(bodies.pod("a-0", labels=labels, annotations={"scheduling.k8s.io/group-name": "g"}))
-    [text] = annotation_advice.of_other_schedulers(seen, cluster.find)
+    [text] = unread_keys.unknown(seen, cluster.objects)
     assert text.startswith("a.volcano.sh/wish is not read")
 
 

@@ -11,9 +11,10 @@ from scheduler.lifecycle import patience
 from scheduler.messages import inference_pools
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
-from scheduler.workloads import identities, recognition
+from scheduler.workloads import recognition
+from scheduler.workloads.operators import jobs
 from tests.patience import until
-from tests.support import live
+from tests.support import bodies, live
 from tests.support.cluster_pods import labelled
 from tests.support.custom_resources import INFERENCE, NATIVE, SIGS, install
 from tests.support.statuses import events_with_reason
@@ -347,8 +348,8 @@ async def test_a_claim_that_all_pods_of_a_job_name_is_counted_once_before_they_e
     job = {"metadata": {"namespace": "default", "name": "train", "uid": "u"}, "spec": own}
     await until(lambda: loop.known.claim("default", "mine"))
     [stage] = recognition.expected(
-        identities.job("default", "train"),
-        lambda kind, *_: job if kind == "Job" else None,
+        jobs.Job().identity("default", "train"),
+        bodies.Objects({("Job", "default", "train"): job}),
         lambda pod: loop.view.wanted(pod, loop.compiled),
     )
     assert stage.gang is not None

@@ -9,8 +9,10 @@ import pytest
 
 from scheduler.model import names
 from scheduler.objects import pods
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import labelled_groups
+from scheduler.workloads import operators
+from scheduler.workloads.groups import unread_keys
+from scheduler.workloads.operators import kai, koordinator, ray, volcano, yunikorn
+from scheduler.workloads.operators.spark import applications
 from tests.support import bodies, live, scenarios, towns, truths
 from tests.support.groups import job, running
 
@@ -28,7 +30,7 @@ def early(least: object, prefix: str = EARLY) -> dict[str, str]:
 
 def tasks(own: str, **minimums: int) -> dict[str, str]:
     listed = json.dumps([{"name": name, "minMember": least} for name, least in minimums.items()])
-    return {f"{YUNIKORN}/app-id": "g", names.TASK_GROUP: own} | ({names.TASK_GROUPS: listed} if minimums else {})
+    return {f"{YUNIKORN}/app-id": "g", yunikorn.TASK_GROUP: own} | ({yunikorn.TASK_GROUPS: listed} if minimums else {})
 
 
 @pytest.mark.parametrize(
@@ -55,7 +57,7 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
     claims = (pods.ClaimRef("devices", "claim"),)
     first = bodies.pod("first", annotations=tasks("a", a=1, b=1), claims=claims)
     second, third = (bodies.pod(f"of-{own}", annotations=tasks(own), claims=claims) for own in "ab")
-    assert names.TASK_GROUPS in bodies.Cluster().gang(second).waiting_for
+    assert yunikorn.TASK_GROUPS in bodies.Cluster().gang(second).waiting_for
     assert bodies.Cluster().gang(first, second).waiting_for == "1 pod of task group b"
     whole = bodies.Cluster().gang(first, second, third)
     assert whole.complete and whole.gang and (whole.gang.size, whole.gang.minimum) == (3, 2)
@@ -65,19 +67,22 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
 @pytest.mark.parametrize(
     ("notes", "words"),
     [
-        *(({key: "g"}, f"{key} makes no gang") for key in (*well_known.UNREAD_GROUPS, *names.COUNTED_GROUPS)),
-        (early(1, KOORDINATOR) | {well_known.LINKED_GROUPS: '["ml/g", "far/h"]'}, "does not wait for far/h"),
+        *(
+            ({key: "g"}, f"{key} makes no gang")
+            for key in (*volcano.GROUPS, kai.GROUP, *operators.registry().name_keys)
+        ),
+        (early(1, KOORDINATOR) | {koordinator.LINKED_GROUPS: '["ml/g", "far/h"]'}, "does not wait for far/h"),
         (tasks("a", a=2) | {f"{YUNIKORN}/app-id": ""}, "this pod starts alone"),
     ],
 )
 def test_a_pod_of_a_group_that_is_not_planned_starts_and_is_told(notes: dict[str, str], words: str) -> None:
     seen = bodies.Cluster().gang(bodies.pod("a", annotations=notes))
-    assert seen.complete and words in "".join(labelled_groups.unread(seen, bodies.Cluster().find))
+    assert seen.complete and words in "".join(unread_keys.of(seen, bodies.Cluster().objects))
 
 
 def test_a_driver_of_spark_with_devices_starts_before_the_executors_that_it_makes() -> None:
     claims, notes = (pods.ClaimRef("devices", "claim"),), tasks("driver", driver=1, executor=4)
-    driver = bodies.pod("driver", labels={well_known.SPARK_ROLE: "driver"}, annotations=notes, claims=claims)
+    driver = bodies.pod("driver", labels={applications.ROLE: "driver"}, annotations=notes, claims=claims)
     assert bodies.Cluster().gang(driver).complete
     assert bodies.Cluster().gang(driver, bodies.pod("e", annotations=tasks("executor"), claims=claims)).complete
 
@@ -92,7 +97,7 @@ def test_a_pod_that_its_scheduler_takes_for_no_member_starts_alone(notes: dict[s
     ("notes", "words"),
     [
         (early("half"), "is no number of pods"),
-        (tasks("a") | {names.TASK_GROUPS: '{"a": 2}'}, "is no list of task groups"),
+        (tasks("a") | {yunikorn.TASK_GROUPS: '{"a": 2}'}, "is no list of task groups"),
     ],
 )
 def test_a_minimum_that_can_not_be_read_is_refused(notes: dict[str, str], words: str) -> None:
@@ -119,7 +124,7 @@ def test_pods_that_need_no_others_or_run_already_are_left_as_they_are() -> None:
 def test_a_job_is_its_own_gang_unless_its_group_needs_more(notes: dict[str, str], gang: str, warned: bool) -> None:
     cluster = bodies.Cluster(bodies.job("train", bodies.job_spec(2, notes=notes)))
     seen = cluster.gang(*bodies.job_pods("train", range(2), annotations=notes))
-    assert (seen.identity.name, seen.problem, any(labelled_groups.unread(seen, cluster.find))) == (gang, "", warned)
+    assert (seen.identity.name, seen.problem, any(unread_keys.of(seen, cluster.objects))) == (gang, "", warned)
 
 
 @pytest.mark.parametrize(("notes", "others"), [(early(2), 0), (early(5), 3), ({VOLCANO: "decode-1-a"}, 0)])
@@ -235,7 +240,7 @@ def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatc
     async def play(town: towns.Town) -> None:
         for count, role in enumerate(("driver", "executor", "executor"), 1):
             pod, notes = live.pod(f"p-{count}"), tasks(role, driver=1, executor=2) if count == 1 else tasks(role)
-            pod["metadata"] |= {"labels": {"gang": "g", well_known.SPARK_ROLE: role}, "annotations": notes}
+            pod["metadata"] |= {"labels": {"gang": "g", applications.ROLE: role}, "annotations": notes}
             town.create("pods", pod)
             await asyncio.sleep(30)
             assert running(town) == count
@@ -252,7 +257,7 @@ def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
     async def play(town: towns.Town) -> None:
         for index, role in enumerate(("driver", second, "executor")):
             pod, application = live.pod(f"p-{index}", claim="one"), "a" if index != 1 or role == "executor" else "b"
-            pod["metadata"]["labels"] = {"gang": "g", well_known.SPARK_ROLE: role, "spark-app-selector": application}
+            pod["metadata"]["labels"] = {"gang": "g", applications.ROLE: role, "spark-app-selector": application}
             pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "100"
             if role != "executor":
                 del pod["spec"]["resourceClaims"], pod["spec"]["schedulingGates"]
@@ -300,14 +305,14 @@ def test_pods_of_a_task_group_that_is_not_listed_are_told_and_start_without_othe
     members = [bodies.pod(f"p{index}", annotations=tasks(own, a=2), claims=claims) for index, own in enumerate(named)]
     seen = cluster.gang(*members)
     assert seen.waiting_for == waits
-    assert f"is x, but {names.TASK_GROUPS} lists only a;" in "".join(labelled_groups.unread(seen, cluster.find))
+    assert f"is x, but {yunikorn.TASK_GROUPS} lists only a;" in "".join(unread_keys.of(seen, cluster.objects))
 
 
 def test_the_cluster_of_a_ray_job_does_not_wait_for_its_submitter() -> None:
     """The names of head and submitter are those of ``utils/constant.go`` in KubeRay 1.5 to 1.7."""
     minimums, claims = {"headgroup": 1, "gpus": 1, "submittergroup": 1}, (pods.ClaimRef("devices", "claim"),)
     head, worker = (
-        bodies.pod(kind, annotations=tasks(own, **minimums), labels={well_known.RAY_NODE: kind}, claims=claims)
+        bodies.pod(kind, annotations=tasks(own, **minimums), labels={ray.NODE_TYPE: kind}, claims=claims)
         for kind, own in (("head", "headgroup"), ("worker", "gpus"))
     )
     assert bodies.Cluster().gang(head).waiting_for == "1 pod of task group gpus"

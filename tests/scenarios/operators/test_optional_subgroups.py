@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.workloads.operators import labelled_groups
+from scheduler.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import (
     KAI,
     STORAGE,
@@ -56,7 +56,7 @@ def test_only_so_many_subgroups_are_needed(spec: JsonDict, tasks: str, wanted: s
     cluster = bodies.Cluster(group(KAI, spec))
     seen = cluster.gang(*of_tasks(KAI, tasks))
     assert (needed(seen), len(seen.members)) == (wanted, size)
-    assert ("minSubGroup" in "".join(labelled_groups.unread(seen, cluster.find))) == (spec is NESTED)
+    assert ("minSubGroup" in "".join(unread_keys.of(seen, cluster.objects))) == (spec is NESTED)
 
 
 @pytest.mark.parametrize(
@@ -174,4 +174,4 @@ def test_a_pod_without_devices_does_not_make_its_subgroup_needed(
 def test_a_minimum_above_the_number_of_subgroups_is_named(spec: JsonDict) -> None:
     cluster = bodies.Cluster(group(KAI, spec))
     seen = cluster.gang(*of_tasks(KAI, "aabb"))
-    assert "minSubGroup (above the number of subgroups)" in "".join(labelled_groups.unread(seen, cluster.find))
+    assert "minSubGroup (above the number of subgroups)" in "".join(unread_keys.of(seen, cluster.objects))

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.model import names
-from scheduler.workloads import identities, well_known
+from scheduler.workloads import identities
+from scheduler.workloads.operators import ray
 from tests.scenarios.operators.batch_groups import make, said, started
 from tests.support import live, scenarios, towns
 
@@ -21,7 +22,7 @@ def test_a_gang_that_starts_in_part_has_its_head(
     async def play(town: towns.Town) -> None:
         for name, kind in (("head", "head"), ("a", "worker"), ("b", "worker")):
             role = {names.ROLE: "head" if kind == "head" else "gpu-group"} if roles else {}
-            make(town, name, {"annotations": GANG | least | role, "labels": {well_known.RAY_NODE: kind}})
+            make(town, name, {"annotations": GANG | least | role, "labels": {ray.NODE_TYPE: kind}})
         await asyncio.sleep(30)
         assert started(town) == "ah", said(town)
         town.delete("pods", "b")
@@ -37,7 +38,7 @@ def test_the_cleanup_of_a_ray_cluster_waits_for_no_workers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, more: dict[str, str]
 ) -> None:
     async def play(town: towns.Town) -> None:
-        make(town, "cleanup", {"annotations": GANG | more, "labels": {well_known.RAY_NODE: "redis-cleanup"}})
+        make(town, "cleanup", {"annotations": GANG | more, "labels": {ray.NODE_TYPE: "redis-cleanup"}})
         await asyncio.sleep(30)
         assert started(town) == "c", said(town)
 
@@ -47,7 +48,7 @@ def test_the_cleanup_of_a_ray_cluster_waits_for_no_workers(
 def test_a_cleanup_without_devices_loses_its_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         pod = live.pod("cleanup", "g", 3)
-        pod["metadata"]["labels"] = {"gang": "g", well_known.RAY_NODE: "redis-cleanup"}
+        pod["metadata"]["labels"] = {"gang": "g", ray.NODE_TYPE: "redis-cleanup"}
         del pod["spec"]["resourceClaims"]
         town.create("pods", pod)
         await asyncio.sleep(10)
@@ -70,7 +71,7 @@ def test_pods_run_on_while_their_head_moves_up_and_back(
     async def play(town: towns.Town) -> None:
         async def add(name: str, kind: str = "worker") -> None:
             role = {names.ROLE: "head" if kind == "head" else "gpu-group"} if roles else {}
-            make(town, name, {"annotations": GANG | role, "labels": {well_known.RAY_NODE: kind}})
+            make(town, name, {"annotations": GANG | role, "labels": {ray.NODE_TYPE: kind}})
             await asyncio.sleep(20)
 
         await add("head", "head")

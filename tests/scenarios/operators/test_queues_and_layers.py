@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import koordinator
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, said, serve, started
 from tests.support import custom_resources, scenarios, towns
 from tests.support.groups import job, running
@@ -73,13 +73,13 @@ def test_a_layer_that_must_be_gathered_is_a_required_level(
             {"topologyLayer": "Other", "labelKey": ["no-level"]},
         ]
         town.create(NETWORKS, {"metadata": {"name": "default"}, "spec": {"networkTopologySpec": layers}})
-        await serve(town, well_known.KOORDINATOR_POD_GROUP)
+        await serve(town, koordinator.KIND)
         prefix = "gang.scheduling.koordinator.sh/"
         notes = {f"{prefix}network-topology-spec": text}
         metadata = {"annotations": notes | {f"{prefix}name": "g", f"{prefix}min-available": "2"}}
         if not on_pods:
             item = {"metadata": {"name": "g", "annotations": notes}, "spec": {"minMember": 2}}
-            town.create(STORAGE[well_known.KOORDINATOR_POD_GROUP], item)
+            town.create(STORAGE[koordinator.KIND], item)
             metadata = {"labels": {"pod-group.scheduling.sigs.k8s.io": "g"}}
         for name in "ab":
             make(town, name, metadata)

@@ -8,8 +8,9 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model.names import TASK_GROUP, TASK_GROUPS
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import task_minimums
+from scheduler.workloads import observed_gangs
+from scheduler.workloads.groups import task_minimums
+from scheduler.workloads.operators import coscheduling
 from tests.scenarios.operators.batch_groups import (
     KAI,
     SIGS,
@@ -28,10 +29,10 @@ from tests.support.groups import job, running
 
 def ray(kind: str, name: str) -> JsonDict:
     """Return the marks of a pod: ``a1`` is host 1 of replica a, ``s1`` is of a group with single hosts, ``h`` the head."""
-    labels = {well_known.RAY_NODE: "head" if name == "h" else "worker", well_known.RAY_GROUP: name[0]}
+    labels = {ray.NODE_TYPE: "head" if name == "h" else "worker", ray.GROUP: name[0]}
     if name[0] not in "hs":
-        labels |= {well_known.RAY_GROUP: "big", task_minimums.RAY_REPLICA: name[0], task_minimums.RAY_HOST: name[1]}
-    return {"labels": labels | {well_known.SIGS_GROUP: "g"}} if kind == SIGS else marked(kind) | {"labels": labels}
+        labels |= {ray.GROUP: "big", ray.REPLICA: name[0], ray.HOST: name[1]}
+    return {"labels": labels | {coscheduling.GROUP: "g"}} if kind == SIGS else marked(kind) | {"labels": labels}
 
 
 def seen(kind: str, least: int, pods: str) -> observed_gangs.ObservedGang:
@@ -57,7 +58,7 @@ def test_a_cluster_needs_whole_replicas(kind: str, least: int, pods: str, wanted
 def with_task(kind: str, name: str, minimums: dict[str, int]) -> JsonDict:
     """Return the marks of a pod whose group has a minimum for each worker group; YuniKorn's has no object."""
     labels = ray(VOLCANO, name)["labels"]
-    task = labels[well_known.RAY_GROUP]
+    task = labels[ray.GROUP]
     if kind != "YuniKorn":
         own = marked(kind, task)
         return own | {"labels": own["labels"] | labels}

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import coscheduling
 from tests.support import clocks, days, groups, live, towns, truths
 from tests.support.groups import job, running
 
@@ -117,7 +117,7 @@ def test_a_job_with_the_name_of_its_pod_group_waits_for_the_rest(
         uid = town.create("jobs.batch", {"metadata": {"name": name}, "spec": spec})["metadata"]["uid"]
         pod = live.pod(f"{name}-0")
         owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": uid, "controller": True}
-        pod["metadata"] |= {"labels": {"gang": "g", well_known.SIGS_GROUP: "g"}, "ownerReferences": [owner]}
+        pod["metadata"] |= {"labels": {"gang": "g", coscheduling.GROUP: "g"}, "ownerReferences": [owner]}
         town.create("pods", pod)
 
     async def play(town: towns.Town) -> None:

@@ -8,6 +8,7 @@ from scheduler.lifecycle.phases import queued_groups
 from scheduler.model import levels, names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
+from scheduler.workloads.operators import volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, serve
 from tests.scenarios.preemption import head_pods
 from tests.support import live, scenarios, towns
@@ -127,7 +128,7 @@ def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_mad
 
 def spark(town, application, role, gpus, **spec):
     labels = {"spark-role": role, "spark-app-selector": application}
-    metadata = {"annotations": {names.VOLCANO_GROUPS[0]: application}, "labels": {"gang": application, **labels}}
+    metadata = {"annotations": {volcano.GROUPS[0]: application}, "labels": {"gang": application, **labels}}
     pod = live.pod(f"{application}-{role}", claim=f"gpus-{gpus}")
     pod["metadata"] |= metadata
     pod["spec"] |= spec
@@ -292,7 +293,7 @@ def plain_driver(town, name, cpu, amounts, **spec):
     """Make an application whose driver has no claim."""
     town.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": {"minMember": 1, "minResources": amounts}})
     pod = live.pod(name)
-    pod["metadata"] |= {"annotations": {names.VOLCANO_GROUPS[0]: name}, "labels": {"spark-role": "driver"}}
+    pod["metadata"] |= {"annotations": {volcano.GROUPS[0]: name}, "labels": {"spark-role": "driver"}}
     del pod["spec"]["resourceClaims"]
     pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = str(cpu)
     pod["spec"] |= spec

@@ -7,7 +7,8 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import pods
-from scheduler.workloads.operators import batch_pod_groups, task_minimums
+from scheduler.workloads.groups import task_minimums
+from scheduler.workloads.operators import kai
 from scheduler.writer import evictors
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, make, marked, pairs, said, serve, started
 from tests.support import bodies, live, scenarios, towns
@@ -130,12 +131,12 @@ def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatc
 def test_a_pending_pod_without_devices_saves_its_subgroup_and_makes_none_spare(
     waiting: str, claims: tuple[pods.ClaimRef, ...], stale: list[str]
 ) -> None:
-    group = batch_pod_groups.Group(KAI, "ml", "g", {"spec": {"minSubGroup": 1, "subGroups": pairs("ab")}})
+    group = kai.PodGroup("ml", "g", {"spec": {"minSubGroup": 1, "subGroups": pairs("ab")}})
     placed = {"annotations": {"muster.dev/planned-rank": "0"}, "gates": (), "node": "n"}
     there = ["a-0", "b-0", *(["a-1"] if "a" not in waiting else [])]
     members = [bodies.pod(name, **marked(KAI, name[0]) | placed) for name in there]
     members += [bodies.pod(f"{name}-1", **marked(KAI, name), claims=claims) for name in waiting]
-    assert list(task_minimums.stale(group, members)) == stale
+    assert list(group.stale(members)) == stale
 
 
 def test_two_subgroups_leave_for_a_gang_that_needs_both(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,6 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.model import names
-from scheduler.workloads import well_known
 from scheduler.workloads.operators import leader_worker_sets
 from tests.support import bodies, clocks, live
 from tests.support.owner_objects import POOL, created, member, pooled
@@ -21,7 +20,7 @@ async def with_workers(home: live.Cluster, workers: int, level: str, claim: str 
     group = {"size": workers + 1, "leaderTemplate": leader, "workerTemplate": worker}
     spec = {"leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
     return await created(
-        home, leader_worker_sets.API, well_known.LWS, spec, **{names.REQUIRED_LEVEL: level} if level else {}
+        home, leader_worker_sets.API, leader_worker_sets.KIND, spec, **{names.REQUIRED_LEVEL: level} if level else {}
     )
 
 
@@ -29,7 +28,11 @@ def pod(owner: dict[str, Any], index: int) -> dict[str, Any]:
     made = member(
         f"first-0-{index}",
         owner,
-        {well_known.LWS_NAME: "first", well_known.LWS_GROUP: "0", well_known.LWS_WORKER: str(index)},
+        {
+            leader_worker_sets.NAME: "first",
+            leader_worker_sets.GROUP_INDEX: "0",
+            leader_worker_sets.WORKER_INDEX: str(index),
+        },
     )
     made["spec"]["resourceClaims"] = live.pod("x", claim="eight" if index else "one")["spec"]["resourceClaims"]
     return made
@@ -78,7 +81,7 @@ async def test_an_old_leader_needs_room_for_the_workers_of_its_own_revision(tmp_
             data = {"spec": {"leaderWorkerTemplate": {"leaderTemplate": leader, "workerTemplate": worker}}}
             metadata = {
                 "name": f"first-{revision}-1",
-                "labels": {well_known.LWS_NAME: "first", well_known.LWS_REVISION: revision},
+                "labels": {leader_worker_sets.NAME: "first", leader_worker_sets.REVISION: revision},
             }
             item = {"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": metadata, "data": data}
             await home.api.create(paths.of("apps/v1", "controllerrevisions", "default"), item)
@@ -86,7 +89,7 @@ async def test_an_old_leader_needs_room_for_the_workers_of_its_own_revision(tmp_
         await home.create(live.pod("other"))
         await home.bound("other")
         old = pod(await with_workers(home, 2, POOL, "one"), 0)
-        old["metadata"]["labels"][well_known.LWS_REVISION] = "old"
+        old["metadata"]["labels"][leader_worker_sets.REVISION] = "old"
         await home.create(old)
         await asyncio.sleep(5)
         assert set(await home.claims()) == {"other"}

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import labelled_groups
+from scheduler.workloads import observed_gangs
+from scheduler.workloads.groups import unread_keys
+from scheduler.workloads.operators import volcano
 from tests.scenarios.operators.batch_groups import (
     PARTITION,
     STORAGE,
@@ -35,7 +36,7 @@ def seen(spec: JsonDict, subgroups: str) -> observed_gangs.ObservedGang:
     cluster = bodies.Cluster(group(VOLCANO, spec))
     notes = (marked(VOLCANO, "m") if name == "m" else of_subgroup(VOLCANO, name) for name in subgroups)
     whole = cluster.gang(*(bodies.pod(f"{subgroups[index]}-{index}", **each) for index, each in enumerate(notes)))
-    assert not any(labelled_groups.unread(whole, cluster.find))
+    assert not any(unread_keys.of(whole, cluster.objects))
     return whole
 
 
@@ -119,10 +120,10 @@ def test_further_subgroups_join_whole(tmp_path: Path, monkeypatch: pytest.Monkey
 )
 def test_the_number_of_a_tier_is_the_level_of_its_name(tiers: list[tuple[int, str]], highest: int, level: str) -> None:
     cluster = bodies.Cluster(group(VOLCANO, {"networkTopology": {"highestTierAllowed": highest}}))
-    cluster.items[well_known.TIERS, "", ""] = {"tiers": tiers}
+    cluster.objects.hyper_nodes = tiers
     whole = cluster.gang(bodies.pod("a", **marked(VOLCANO)))
     assert whole.gang and whole.gang.constraint.required == level
-    assert (labelled_groups.TIER_REMEDY in "".join(labelled_groups.unread(whole, cluster.find))) == (not level)
+    assert (volcano.TIER_REMEDY in "".join(unread_keys.of(whole, cluster.objects))) == (not level)
 
 
 def hyper_node(town: towns.Town, number: int, name: str) -> None:
@@ -169,7 +170,7 @@ def test_a_number_whose_tier_is_no_level_refuses_no_gang(
 ) -> None:
     async def play(town: towns.Town) -> None:
         await submit(town, spec, "volcano.sh/tor")
-        assert started(town) == "ab" and labelled_groups.TIER_REMEDY in said(town)
+        assert started(town) == "ab" and volcano.TIER_REMEDY in said(town)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 

@@ -7,12 +7,12 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import kai, ray, volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
 from tests.support import scenarios, towns
 from tests.support.groups import job, running
 
-MARK = {well_known.VOLCANO_PREEMPTABLE: "false"}
+MARK = {volcano.PREEMPTABLE: "false"}
 WORDS = "on some pods protects their gang's minimum and all earlier ranks"
 
 
@@ -57,7 +57,7 @@ def test_only_unprotected_pods_above_the_minimum_leave(
 @pytest.mark.parametrize(
     ("mark", "above"),
     [
-        ({well_known.KAI_PREEMPTIBILITY: well_known.KAI_PROTECTED}, {}),
+        ({kai.PREEMPTIBILITY: kai.PROTECTED}, {}),
         (MARK, MARK),
         (MARK, {names.PREEMPTIBLE: "false"}),
     ],
@@ -82,8 +82,8 @@ def test_the_overflow_workers_of_ray_leave_and_its_baseline_stays(lived: Play, w
         town.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
         for name in f"h{workers}":
             group = "head" if name == "h" else "baseline" if name in "xy" else "overflow"
-            labels = {well_known.RAY_GROUP: group, well_known.RAY_NODE: "head" if name == "h" else "worker"}
-            notes = {names.VOLCANO_GROUPS[0]: "g"} | (MARK if group == "baseline" else {})
+            labels = {ray.GROUP: group, ray.NODE_TYPE: "head" if name == "h" else "worker"}
+            notes = {volcano.GROUPS[0]: "g"} | (MARK if group == "baseline" else {})
             make(town, name, {"annotations": notes, "labels": labels})
         await asyncio.sleep(10)
         await job(town, "urgent", size, priority=100)

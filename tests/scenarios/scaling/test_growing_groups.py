@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.workloads import well_known
+from scheduler.workloads.operators import coscheduling
+from scheduler.workloads.operators.spark import applications
 from tests.support import live, scenarios, towns
 from tests.support.scenarios import in_racks_of_two, message, running_pods
 from tests.support.towns import Gang
@@ -96,7 +97,7 @@ def test_a_group_waits_for_the_pod_that_makes_its_segment_whole(
 ) -> None:
     def make(town: towns.Town, name: str, **notes: str) -> None:
         pod = live.pod(name, claim="gpus-4", **notes)
-        pod["metadata"]["labels"] = {well_known.SIGS_GROUP: "train"}
+        pod["metadata"]["labels"] = {coscheduling.GROUP: "train"}
         town.create("pods", pod)
 
     async def play(town: towns.Town) -> None:
@@ -153,8 +154,8 @@ def test_executors_read_that_drivers_have_their_gpus(
         for index, role in enumerate([*["driver"] * drivers, "executor"]):
             pod = live.pod(f"p-{index}", claim=f"gpus-{8 // drivers}")
             pod["metadata"]["labels"] = {
-                well_known.SPARK_ROLE: role,
-                well_known.SPARK_APPLICATION: f"app-{index % drivers}",
+                applications.ROLE: role,
+                applications.APPLICATION: f"app-{index % drivers}",
             }
             town.create("pods", pod)
             await asyncio.sleep(30)

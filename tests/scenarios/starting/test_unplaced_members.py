@@ -14,8 +14,9 @@ from scheduler.lifecycle.phases import unplaced_members
 from scheduler.model import names
 from scheduler.web import admission
 from scheduler.workloads import well_known
+from scheduler.workloads.operators import coscheduling, jobsets
 from scheduler.writer import fenced_client, pod_writer
-from tests.support import clocks, live
+from tests.support import bodies, clocks, live
 from tests.support.cluster_nodes import nodes
 from tests.support.cluster_pods import bind, driver
 from tests.support.statuses import free_gpus, status
@@ -314,14 +315,14 @@ def asking(resource):
     return {"spec": {"template": {"spec": {"containers": [{"resources": {"limits": {resource: 8}}}]}}}}
 
 
-OF_JOBSET = {well_known.JOBSET_NAME: "train"}
+OF_JOBSET = {jobsets.NAME: "train"}
 
 
 @pytest.mark.parametrize(
     ("pod", "owner", "waits"),
     [
         (member(annotations={names.GANG_NAME: "ray", names.GANG_SIZE: "2"}), None, True),
-        (member({well_known.SIGS_GROUP: "mpi"}), None, True),
+        (member({coscheduling.GROUP: "mpi"}), None, True),
         (member(OF_JOBSET), jobset(), True),
         (member(OF_JOBSET), jobset(template=asking("nvidia.com/gpu")), True),
         (member(OF_JOBSET), jobset(template=asking("deviceclass.resource.kubernetes.io/late")), True),
@@ -329,15 +330,15 @@ OF_JOBSET = {well_known.JOBSET_NAME: "train"}
         (member(OF_JOBSET), None, False),
         (member(OF_JOBSET), jobset(claims=False), False),
         (member(OF_JOBSET), jobset(dependsOn=[{"name": "head", "status": "Ready"}]), False),
-        (member({well_known.SIGS_GROUP: "mpi"}, schedulerName="volcano"), None, False),
-        (member({well_known.SIGS_GROUP: "mpi"}, nodeName="node-1"), None, False),
+        (member({coscheduling.GROUP: "mpi"}, schedulerName="volcano"), None, False),
+        (member({coscheduling.GROUP: "mpi"}, nodeName="node-1"), None, False),
         (member({"app": "web"}), None, False),
     ],
 )
 def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
     known = SimpleNamespace(
-        store={"classes": {}, "jobsets": {("default", "train"): owner} if owner else {}},
-        gangs=gang_index.GangIndex(),
+        store={"classes": {}},
+        gangs=gang_index.GangIndex(objects=bodies.Objects({(jobsets.KIND, "default", "train"): owner})),
         live=SimpleNamespace(catalog=lambda: None),
     )
     lookup = webhook_lookup.WebhookLookup(lambda: known, {"nvidia.com/gpu": "gpu.muster.dev"})

@@ -16,7 +16,8 @@ from scheduler.messages import operator_advice, refusal_messages, wording
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
-from scheduler.workloads import identities, well_known
+from scheduler.workloads import well_known
+from scheduler.workloads.operators import leader_worker_sets
 from tests.node_rules import growth
 from tests.patience import until
 from tests.support import live, small_core
@@ -226,13 +227,19 @@ def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_
 )
 def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node: str, named: bool) -> None:
     def pod(group: str, revision: str, node: str) -> pods.Pod:
-        labels = {well_known.LWS_NAME: "w", well_known.LWS_GROUP: group, well_known.LWS_REVISION: revision}
+        labels = {
+            leader_worker_sets.NAME: "w",
+            leader_worker_sets.GROUP_INDEX: group,
+            leader_worker_sets.REVISION: revision,
+        }
         return pods.Pod("ml", f"w-{group}", group, "1", labels, {}, node=node, claims=(pods.ClaimRef("gpu"),))
 
     known, own = world.World(cast("Any", None)), pod(waits, "new", "")
     for each in (pod("2", revision, node), own):
         known.store["pods"]["ml", each.name] = each  # type: ignore[index]
-    workload = SimpleNamespace(identity=identities.lws("ml", "w", waits), members=[SimpleNamespace(pod=own)])
+    workload = SimpleNamespace(
+        identity=leader_worker_sets.replica("ml", "w", waits), members=[SimpleNamespace(pod=own)]
+    )
     workload.gang = gangs.Gang("ml/w", (gangs.Role("worker", 1, requests.PodRequest(gpus=1)),))
     wait = SimpleNamespace(known=known, workload=workload, refusal=reasons.Rejection("ml/w", reasons.Reason.GPUS))
     assert ("scale the set down" in wording.describe(operator_advice.older_replicas(cast("Any", wait)))) is named

@@ -9,7 +9,6 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.model import levels
-from scheduler.workloads import well_known
 from scheduler.workloads.operators import jobsets
 from tests.demo import jobset
 from tests.support import affinities, live, owner_objects, scenarios, towns, truths, volumes
@@ -101,7 +100,7 @@ def _member(owner: dict[str, Any], job: int, index: int) -> dict[str, Any]:
     """Return a pod of an exclusive Job; only the leader has the affinity."""
     pod, gang = owner_objects.jobset_member("a", index), "stays" if job else "train"
     pod["metadata"] |= {"name": f"train-a-{job}-{index}", "ownerReferences": [owner]}
-    pod["metadata"]["labels"] |= {"gang": gang, well_known.JOBSET_JOB: str(job)}
+    pod["metadata"]["labels"] |= {"gang": gang, jobsets.JOB_INDEX: str(job)}
     pod["spec"] = live.pod("", claim="gpus-4")["spec"]
     return pod if index else on_one_node(pod, gang)
 
@@ -117,7 +116,7 @@ def test_an_exclusive_job_moves_whole_from_a_domain_that_is_closed_to_its_next_l
         role = owner_objects.replicated("a", 2) | {"replicas": jobs}
         role["template"]["spec"]["template"]["spec"] = live.pod("", claim="gpus-4")["spec"]
         kind = {"apiVersion": jobsets.API, "kind": "JobSet"}
-        metadata = {"name": "train", "annotations": {well_known.JOBSET_EXCLUSIVE: levels.HOSTNAME}}
+        metadata = {"name": "train", "annotations": {jobsets.EXCLUSIVE: levels.HOSTNAME}}
         made = town.create(owner_objects.JOBSETS, kind | {"metadata": metadata, "spec": {"replicatedJobs": [role]}})
         owner = kind | {"name": "train", "uid": made["metadata"]["uid"], "controller": True}
         members = [_member(owner, job, index) for index in range(2) for job in range(jobs)]

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from scheduler.messages import gang_messages
-from scheduler.model import levels, names
+from scheduler.model import levels
 from scheduler.objects import pods
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads import operators
+from scheduler.workloads.operators import jobsets, leader_worker_sets, volcano
 from tests.scenarios.waiting.three_nodes import events, lived, submit
 from tests.support import clocks, custom_resources, days, live, towns, truths
 from tests.support.towns import Gang, Town
@@ -268,7 +268,7 @@ def test_a_gang_that_grows_pod_by_pod_gets_few_events_and_a_true_last_one(lived)
 
 def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
     async def play(town: Town) -> None:
-        await custom_resources.install(town.home, batch_pod_groups.VERSIONS[well_known.VOLCANO_POD_GROUP], "PodGroup")
+        await custom_resources.install(town.home, operators.registry().kinds[volcano.KIND].api_version, "PodGroup")
         await town.restart()
         await submit(town, Gang("a", "bare", 3, 8))
         polite = {"metadata": {"name": "polite"}, "value": 9, "preemptionPolicy": "Never"}
@@ -277,7 +277,7 @@ def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
         town.create("podgroups.scheduling.volcano.sh", {"metadata": {"name": "w"}, "spec": spec})
         pod = live.pod("w-0", claim="gpus-8")
         pod["metadata"]["labels"] = {"gang": "w"}
-        pod["metadata"]["annotations"][names.VOLCANO_GROUPS[0]] = "w"
+        pod["metadata"]["annotations"][volcano.GROUPS[0]] = "w"
         town.create("pods", pod)
         await asyncio.sleep(20)
         assert "the priority class of its PodGroup has preemptionPolicy: Never" in events(town, "GangWaiting")[-1]
@@ -288,8 +288,8 @@ def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
 @pytest.mark.parametrize(
     ("label", "annotation", "kind"),
     [
-        (well_known.LWS_GROUP_KEY, well_known.LWS_EXCLUSIVE, well_known.LWS),
-        (well_known.JOBSET_JOB_KEY, well_known.JOBSET_EXCLUSIVE, well_known.JOBSET),
+        (leader_worker_sets.GROUP_KEY, leader_worker_sets.EXCLUSIVE, leader_worker_sets.KIND),
+        (jobsets.JOB_KEY, jobsets.EXCLUSIVE, jobsets.KIND),
     ],
 )
 def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotation, kind):

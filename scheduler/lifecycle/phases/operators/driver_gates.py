@@ -14,8 +14,9 @@ from scheduler.model import names, node_admission
 from scheduler.objects import pods
 from scheduler.service.loop import decisions
 from scheduler.snapshot import admissions, snapshots
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import batch_pod_groups
+from scheduler.workloads import observed_gangs, operators
+from scheduler.workloads.groups import batch_pod_groups, group_objects
+from scheduler.workloads.operators.spark import applications
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +38,7 @@ class _Application:
     """A driver with its PodGroup, and with those of its executors that have a place."""
 
     driver: pods.Pod
-    group: batch_pod_groups.Group
+    group: group_objects.PodGroup
     executors: list[pods.Pod]
 
     def share(self, resource: _Resource) -> spark_turns.Share:
@@ -64,7 +65,7 @@ class DriverGates:
 
     def keeps(self, identity: observed_gangs.Identity, pod: pods.Pod, now: float) -> bool:
         """Return whether a gated pod is a driver that has to wait, and say that once."""
-        if identity.kind != well_known.MARKED_GROUP or pod.labels.get(well_known.SPARK_ROLE) != "driver":
+        if not operators.of(identity).of_batch_scheduler or pod.labels.get(applications.ROLE) != "driver":
             return False
         known = self.core.known
         if known.awaits_labels(pod.nodes):
@@ -103,12 +104,12 @@ class DriverGates:
         """Yield those whose drivers run on some nodes or ask for the same; those with a gate come last, in their order."""
         known = self.core.known
         drivers = (
-            pod for pod in known.indexed.with_label(well_known.SPARK_ROLE, "driver") if not (pod.gone or pod.deleting)
+            pod for pod in known.indexed.with_label(applications.ROLE, "driver") if not (pod.gone or pod.deleting)
         )
         there = (pod for pod in drivers if (self._is_on(pod, usable) if pod.node else pod.nodes == nodes))
         for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
             identity = known.gangs.gang_of((pod.namespace, pod.name))
-            group = batch_pod_groups.of(pod, self.core.view.object)
+            group = batch_pod_groups.of(pod, self.core.view.objects)
             if identity and group and (not pod.gates or (pod.gates == (names.GATE,) and not pod.claims)):
                 others = (other for other in known.gangs.members(identity.key) if other.uid != pod.uid)
                 yield _Application(pod, group, [other for other in others if other.place and not other.finished])

@@ -8,8 +8,9 @@ from scheduler.lifecycle.phases.operators import spark_executors, spark_turns
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.service.loop import decisions
 from scheduler.snapshot import admissions
-from scheduler.workloads import observed_gangs, well_known
-from scheduler.workloads.operators import batch_pod_groups, labelled_groups
+from scheduler.workloads import observed_gangs, operators
+from scheduler.workloads.groups import batch_pod_groups
+from scheduler.workloads.operators.spark import applications
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +80,7 @@ def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGan
     counted = machine.held[name].counted() if name in machine.held else workload.gang
     has = machine.ledger.need(counted)
     nodes = next(
-        member.pod.nodes for member in workload.members if member.pod.labels.get(well_known.SPARK_ROLE) == "driver"
+        member.pod.nodes for member in workload.members if member.pod.labels.get(applications.ROLE) == "driver"
     )
     elsewhere = any(member.pod.nodes != nodes for member in workload.members)
     return _Application(workload.gang, spark_turns.Share(has, whole - has), nodes, elsewhere) if whole > has else None
@@ -87,9 +88,9 @@ def _application(core: decisions.Decisions, workload: observed_gangs.ObservedGan
 
 def _asked_milli(core: decisions.Decisions, workload: observed_gangs.ObservedGang) -> int:
     """Return the GPU milli in ``minResources`` of a group whose driver has claims and stays; 0 for other gangs."""
-    members = (member.pod for member in workload.members) if workload.identity.kind == well_known.MARKED_GROUP else ()
+    members = (member.pod for member in workload.members) if operators.of(workload.identity).of_batch_scheduler else ()
     drivers = (
-        pod for pod in members if pod.labels.get(well_known.SPARK_ROLE) == "driver" and not (pod.gone or pod.deleting)
+        pod for pod in members if pod.labels.get(applications.ROLE) == "driver" and not (pod.gone or pod.deleting)
     )
-    group = next((batch_pod_groups.of(pod, core.view.object) for pod in drivers), None)
-    return int(spark_executors.amount(group, labelled_groups.MIN_GPUS) * quotas.WHOLE) if group else 0
+    group = next((batch_pod_groups.of(pod, core.view.objects) for pod in drivers), None)
+    return int(spark_executors.amount(group, applications.MIN_GPUS) * quotas.WHOLE) if group else 0

@@ -11,7 +11,8 @@ from scheduler.model import quantities, requests
 from scheduler.objects import pods
 from scheduler.service.loop import decisions
 from scheduler.workloads import observed_gangs
-from scheduler.workloads.operators import batch_pod_groups, labelled_groups
+from scheduler.workloads.groups import batch_pod_groups, group_objects
+from scheduler.workloads.operators.spark import applications
 
 MIB = Fraction(1, 2**20)
 """Of one byte. A float would overflow on the amounts that the API server takes."""
@@ -28,9 +29,9 @@ def together(
     The driver makes them in batches, a second apart. Where it makes fewer, these suffice: people write the amounts too.
     """
     asked, members = workload.gang, [member.pod for member in workload.members]
-    if asked is None or gang.plan is not None or not (workload.complete and labelled_groups.are_executors(workload)):
+    if asked is None or gang.plan is not None or not (workload.complete and applications.are_executors(workload)):
         return workload
-    group = batch_pod_groups.of(members[0], core.view.object)
+    group = batch_pod_groups.of(members[0], core.view.objects)
     if group is None or any(pod.place for pod in members) or all(pod.labels.get(NUMBER, "1") != "1" for pod in members):
         return workload
     count = next(_counts(group, core.view.companions(workload), members[0], asked.roles[0].request), 0)
@@ -44,14 +45,14 @@ def together(
 
 
 def _counts(
-    group: batch_pod_groups.Group, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
+    group: group_objects.PodGroup, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
 ) -> Iterator[int]:
     """Yield for how many executors each amount suffices beside the driver, the most exact first.
 
     The operator's sum of memory lacks the overhead that Spark adds.
     """
     known = (
-        (labelled_groups.MIN_GPUS, 1, 0, request.gpus),
+        (applications.MIN_GPUS, 1, 0, request.gpus),
         ("cpu", 1000, sum(pod.cpu_milli for pod in drivers), executor.cpu_milli),
         ("memory", MIB, sum(pod.memory_mib for pod in drivers), executor.memory_mib),
     )
@@ -60,7 +61,7 @@ def _counts(
             yield (whole - of_drivers) // each
 
 
-def amount(group: batch_pod_groups.Group, name: str) -> Fraction:
+def amount(group: group_objects.PodGroup, name: str) -> Fraction:
     """Return an amount in ``minResources``; 0 where it is missing or no quantity."""
     try:
         return quantities.parse((group.spec.get("minResources") or {}).get(name, 0))

@@ -3,7 +3,7 @@
 from scheduler.cluster import world
 from scheduler.model import reasons
 from scheduler.objects import kueue
-from scheduler.workloads import identities, observed_gangs
+from scheduler.workloads import identities, observed_gangs, operators
 
 NAMED = 2
 """Pods that are named."""
@@ -14,14 +14,14 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
 
     Before the admission it says what to wait for. One launcher may be such a pod in any job.
     """
-    if identity.kind != "Annotated" or workload.owner.kind not in identities.TOGETHER:
+    if identity.kind != "Annotated" or workload.owner.kind not in operators.registry().unwatched_jobs:
         return ""
     if any(pod.claims and not (pod.gone or pod.deleting) for pod in known.gangs.members(identity.key)):
         return ""
     own = (pod for pod in known.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
     living = (pod for pod in own if pod.claims and not (pod.gone or pod.deleting))
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
-    if len(names) <= (1 if workload.owner.kind in identities.LATE else 0):
+    if len(names) <= (1 if identities.late_pod_set(workload.owner.kind) else 0):
         return ""
     if not workload.admitted:
         return f"the end of its pods {reasons.some(names, NAMED)}, which were made before the admission: delete them"

@@ -1,14 +1,12 @@
 """Whether an owner makes pods anew."""
 
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
-from scheduler.lifecycle.views import gang_views, recreated_gangs
 from scheduler.objects import pods
-from scheduler.workloads import identities
-from scheduler.workloads.operators import jobsets
+from scheduler.workloads import identities, replacements
+from scheduler.workloads.operators import jobs, jobsets, leader_worker_sets
 from tests.support import bodies
 
 
@@ -22,18 +20,17 @@ def test_a_job_that_has_met_its_criteria_makes_no_pod_while_others_of_it_still_e
         "spec": {"parallelism": 4},
         "status": {"conditions": [{"type": condition, "status": "True"}]},
     }
-    view = cast(gang_views.GangView, SimpleNamespace(object=lambda *_: job))
-    assert recreated_gangs.comes_back(view, identities.job("ml", "train")) is comes
+    objects = bodies.Cluster({**job, "kind": jobs.KIND, "metadata": {"namespace": "ml", "name": "train"}}).objects
+    assert replacements.is_wanted(jobs.Job().identity("ml", "train"), objects) is comes
 
 
 def _rolling(surge: int | str, unavailable: int | str, old: int, *members: pods.Pod) -> Any:
-    """Return a view of a set of four replicas, of which so many have still to be updated."""
+    """Return a cluster with a set of four replicas, of which so many have still to be updated."""
     item = bodies.lws(2)
     rule = {"maxSurge": surge, "maxUnavailable": unavailable}
     item["spec"] |= {"replicas": 4, "rolloutStrategy": {"rollingUpdateConfiguration": rule}}
     item["status"] = {"replicas": 6, "updatedReplicas": 6 - old}
-    index = SimpleNamespace(members=lambda _: members)
-    return SimpleNamespace(object=lambda *_: item, known=SimpleNamespace(gangs=index))
+    return bodies.Objects(bodies.Cluster(item).items, pods=members)
 
 
 @pytest.mark.parametrize(
@@ -43,17 +40,19 @@ def _rolling(surge: int | str, unavailable: int | str, old: int, *members: pods.
 def test_extra_replicas_come_back_while_a_rollout_needs_them(
     surge: int | str, unavailable: int | str, old: int, wanted: int
 ) -> None:
-    view = _rolling(surge, unavailable, old)
+    objects = _rolling(surge, unavailable, old)
     coming = [
-        group for group in range(10) if recreated_gangs.comes_back(view, identities.lws("ml", "decode", str(group)))
+        group
+        for group in range(10)
+        if replacements.is_wanted(leader_worker_sets.replica("ml", "decode", str(group)), objects)
     ]
     assert coming == list(range(wanted))
 
 
 @pytest.mark.parametrize("deleting", [False, True])
 def test_an_extra_replica_gets_new_workers_until_its_leader_is_deleted(deleting: bool) -> None:
-    view = _rolling(1, 0, 0, *bodies.lws_pods(4, [0], 3, deleting=deleting), *bodies.lws_pods(4, [1], 3))
-    assert recreated_gangs.comes_back(view, identities.lws("ml", "decode", "4")) is not deleting
+    objects = _rolling(1, 0, 0, *bodies.lws_pods(4, [0], 3, deleting=deleting), *bodies.lws_pods(4, [1], 3))
+    assert replacements.is_wanted(leader_worker_sets.replica("ml", "decode", "4"), objects) is not deleting
 
 
 @pytest.mark.parametrize(("condition", "comes"), [("SuccessCriteriaMet", False), ("FailureTarget", True)])
@@ -64,10 +63,10 @@ def test_a_stage_that_has_met_its_criteria_does_not_come_back(condition: str, co
         "train-data-0", {}, {"conditions": [{"type": condition, "status": "True"}]}, ownerReferences=owners
     )
     cluster = bodies.Cluster(bodies.jobset({"data": bodies.role(1, 2), "workers": later}), made)
-    view: Any = SimpleNamespace(object=cluster.find, known=SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [])))
-    first = identities.jobset("ml", "train")
-    assert recreated_gangs.comes_back(view, first) is comes
-    assert recreated_gangs.comes_back(view, identities.staged(first, "workers")) is not comes
+    objects = cluster.objects
+    first = jobsets.JobSet().identity("ml", "train")
+    assert replacements.is_wanted(first, objects) is comes
+    assert replacements.is_wanted(identities.staged(first, "workers"), objects) is not comes
 
 
 @pytest.mark.parametrize(
@@ -87,6 +86,8 @@ def test_after_a_restart_no_stage_comes_back_before_the_one_that_has_to_complete
     workers = bodies.role(1, 2, dependsOn=[{"name": "head", "status": "Ready"}])
     made = [] if job is None else [bodies.job(f"train-{name}-0", {}, None, **job) for name in ("head", "workers")]
     cluster = bodies.Cluster(bodies.jobset({"data": bodies.role(1, 2), "head": head, "workers": workers}), *made)
-    view: Any = SimpleNamespace(object=cluster.find, known=SimpleNamespace(gangs=SimpleNamespace(members=lambda _: [])))
+    objects = cluster.objects
     for name in ("head", "workers"):
-        assert recreated_gangs.comes_back(view, identities.staged(identities.jobset("ml", "train"), name)) is comes
+        assert (
+            replacements.is_wanted(identities.staged(jobsets.JobSet().identity("ml", "train"), name), objects) is comes
+        )

@@ -7,10 +7,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, outlines, well_known
-from scheduler.workloads.operators import batch_pod_groups, group_labels, group_rules, labelled_groups
-
-OWNERS = (well_known.JOB, well_known.JOBSET, well_known.LWS)
+from scheduler.workloads import identities, observed_gangs, operators, outlines, well_known
+from scheduler.workloads.groups import batch_pod_groups, group_labels, group_rules
 
 
 def share(
@@ -27,13 +25,13 @@ def share(
     NotYet
         A PodGroup of Volcano or KAI is not there, and may be for other gangs too.
     """
-    kind = stages[0].identity.kind
-    if kind not in (*OWNERS, "Annotated") or any(pod.released for pod in members):
+    has_templates = operators.of(stages[0].identity).has_templates
+    if not (has_templates or stages[0].identity.kind == identities.ANNOTATED) or any(pod.released for pod in members):
         return None
     living = [pod for pod in members if not pod.gone]
     named: dict[str, list[pods.Pod]] = defaultdict(list)
     for pod in living:
-        if key := group_rules.key_of(pod) if kind in OWNERS else pod.group:
+        if key := group_rules.key_of(pod) if has_templates else pod.group:
             named[key].append(pod)
     # Pods that have succeeded, and those of later stages, may be of any of its groups.
     absent = max(0, sum(stage.full for stage in stages) - len(living))
@@ -49,13 +47,14 @@ def _minimum(
 ) -> tuple[str, int]:
     """Return the group of some pods as users call it, and its minimum; 0 where that is not known."""
     first = members[0]
-    if name := first.group or first.labels.get(well_known.SIGS_GROUP):
-        item = objects(well_known.POD_GROUP if first.group else well_known.SIGS_POD_GROUP, first.namespace, name) or {}
-        least = outlines.gang_rule(item).get("minCount") or (item.get("spec") or {}).get("minMember")
-        where = f"PodGroup {first.namespace}/{name}"
-        return where, outlines.amount(least, 0, where, "the minimum")
-    if (group := batch_pod_groups.of(first, objects)) is not None:
-        if group.item is None and not labelled_groups.is_named_after(identity, first, group.name):
+    if first.group:
+        rule = outlines.gang_rule(objects.get(well_known.POD_GROUP, first.namespace, first.group) or {})
+        where = f"PodGroup {first.namespace}/{first.group}"
+        return where, outlines.amount(rule.get("minCount"), 0, where, "the minimum")
+    if (group := batch_pod_groups.named_by(first, objects)) is not None:
+        if group_labels.by_label(first):
+            return group.where, outlines.amount(group.spec.get("minMember"), 0, group.where, "the minimum")
+        if group.item is None and not operators.of(identity).owns_group(identity, first, group.name):
             raise outlines.NotYet(group.where)
         return group.where, group.least()
     if not (name := group_labels.counted(first.labels, first.annotations)):

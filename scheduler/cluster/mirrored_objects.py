@@ -1,0 +1,82 @@
+"""Answers the questions of operators from the mirror and the gang index."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, Protocol
+
+from scheduler.cluster import gang_index, mirror
+from scheduler.cluster.indexes import pod_sets
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.objects import pods
+from scheduler.workloads import observed_gangs, operators, outlines, watched_kinds, well_known
+
+CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: "priorityclasses"}
+"""The stores of kinds that operators read, but that are no operator's own."""
+
+
+class Sources(Protocol):
+    """The parts of a `World` that are read."""
+
+    store: mirror.Mirror
+    gangs: gang_index.GangIndex
+    indexed: pod_sets.PodSets
+    with_quota: frozenset[str]
+
+
+class MirroredObjects(outlines.Objects):
+    """The cluster as it is now. `adjust` gets the kind, namespace, name and result of each `get`, and may replace it."""
+
+    def __init__(
+        self, known: Sources, adjust: Callable[[str, str, str, JsonObject | None], JsonObject | None] | None = None
+    ) -> None:
+        self._known, self._adjust = known, adjust
+
+    def get(self, kind: str, namespace: str, name: str) -> JsonObject | None:
+        watch = operators.registry().kinds.get(kind)
+        store = watch.store if watch else CORE_STORES.get(kind)
+        item: JsonObject | None = self._known.store[store].get((namespace, name)) if store else None
+        return self._adjust(kind, namespace, name, item) if self._adjust else item
+
+    def projected(self, kind: watched_kinds.WatchedKind[watched_kinds.Value], name: str) -> watched_kinds.Value | None:
+        value: watched_kinds.Value | None = self._known.store[kind.store].get(("", name))
+        return value
+
+    def labelled(self, kind: watched_kinds.WatchedKind[JsonObject], namespace: str, value: str) -> Sequence[JsonObject]:
+        return [self._known.store[kind.store][key] for key in self._known.gangs.labelled(kind.store, namespace, value)]
+
+    def is_watched(self, kind: watched_kinds.WatchedKind[Any]) -> bool:
+        return kind.store in self._known.store.served
+
+    def namespace_labels(self, name: str) -> Mapping[str, str]:
+        return self._known.store["namespaces"].get(("", name)) or {}
+
+    def ordinals(self, namespace: str, name: str) -> range | None:
+        absent = range(0) if "statefulsets" in self._known.store.served else None
+        wanted: range | None = self._known.store["statefulsets"].get((namespace, name), absent)
+        return wanted
+
+    def tiers(self) -> Collection[tuple[int, str]]:
+        return tuple(self._known.gangs.tiers)
+
+    def is_level(self, name: str) -> bool:
+        return name in self._known.gangs.levels
+
+    def has_quota(self, tenant: str) -> bool:
+        return tenant in self._known.with_quota
+
+    def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
+        return self._known.gangs.members(gang.key)
+
+    def pods_with_label(self, label: str, value: str) -> Iterable[pods.Pod]:
+        return self._known.indexed.with_label(label, value)
+
+    def pods_naming(self, namespace: str, group: str) -> Sequence[pods.Pod]:
+        return self._known.gangs.naming(namespace, group)
+
+    def gangs_sharing(self, namespace: str, group: str) -> Sequence[Sequence[pods.Pod]]:
+        return self._known.gangs.sharing(namespace, group)
+
+    def admitted_pods(self, namespace: str, uid: str) -> int:
+        return self._known.gangs.granted(namespace, uid)
+
+    def has_standalone_pod(self, namespace: str, group: str) -> bool:
+        return bool(self._known.gangs.single(namespace, group))

@@ -1,0 +1,353 @@
+"""What the releases offered for operators before each was a class, and before `outlines.Objects` had methods."""
+
+import re
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from scheduler.cluster import gang_index, mirror, mirrored_objects
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.lifecycle.views import gang_views
+from scheduler.model import names
+from scheduler.objects import kueue, pods
+from scheduler.workloads import identities, interfaces, observed_gangs, operators, outlines, replacements, well_known
+from scheduler.workloads.groups import batch_pod_groups, group_objects, task_minimums, unread_keys
+from scheduler.workloads.operators import (
+    coscheduling,
+    jobs,
+    jobsets,
+    kai,
+    koordinator,
+    labelled_groups,
+    leader_worker_sets,
+    spark,
+    volcano,
+    yunikorn,
+)
+
+Identity = observed_gangs.Identity
+Members = Sequence[pods.Pod]
+Lookup = Callable[[str, str, str], Any]
+Reader = Callable[[Identity, Members, Any], tuple[outlines.GangOutline, ...]]
+_KNOWN = operators.registry()
+
+# The questions that were asked as kinds of objects.
+GRANTED, REVISIONS, NAMESPACE, SINGLE_POD = "Granted", "Revisions", "Namespace", "SinglePod"
+SHARED_GROUP, NAMED_GROUP, WATCHED, TENANT = "SharedGroup", "NamedGroup", "Watched", "Tenant"
+TIERS, KAI_TOPOLOGY = "Tiers", "KaiTopology"
+
+
+class _Function(outlines.Objects):
+    """Asks a lookup function. It never knew of pods, StatefulSets or Queues."""
+
+    def __init__(self, find: Lookup) -> None:
+        self._find = find
+
+    def _field(self, field: str, kind: str, namespace: str = "", name: str = "") -> Any:
+        return (self._find(kind, namespace, name) or {}).get(field)
+
+    def get(self, kind: str, namespace: str, name: str) -> Any:
+        return self._find(kind, namespace, name) if kind in PLURALS else None
+
+    def projected(self, kind: Any, name: str) -> Any:
+        if kind is koordinator.NETWORKS:
+            return tuple((self._field("layers", TIERS) or {}).items())
+        return self._find(KAI_TOPOLOGY, "", name) if kind is kai.TOPOLOGIES else None
+
+    def labelled(self, kind: Any, namespace: str, value: str) -> Any:
+        return self._field("items", REVISIONS, namespace, value) or ()
+
+    def is_watched(self, kind: Any) -> bool:
+        return self._find(WATCHED, "", kind.kind) is not None
+
+    def namespace_labels(self, name: str) -> Mapping[str, str]:
+        return outlines.labels(self._find(NAMESPACE, "", name) or {})
+
+    def tiers(self) -> Any:
+        return self._field("tiers", TIERS) or ()
+
+    def is_level(self, name: str) -> bool:
+        return name not in (self._field("unknown", TIERS) or ())
+
+    def has_quota(self, tenant: str) -> bool:
+        return self._find(TENANT, "", tenant) is not None
+
+    def pods_naming(self, namespace: str, group: str) -> Any:
+        return self._field("pods", NAMED_GROUP, namespace, group) or ()
+
+    def gangs_sharing(self, namespace: str, group: str) -> Any:
+        return self._field("gangs", SHARED_GROUP, namespace, group) or ()
+
+    def admitted_pods(self, namespace: str, uid: str) -> int:
+        return self._field("pods", GRANTED, namespace, uid) or 0
+
+    def has_standalone_pod(self, namespace: str, group: str) -> bool:
+        return self._find(SINGLE_POD, namespace, group) is not None
+
+
+def typed(objects: outlines.Objects | Lookup) -> outlines.Objects:
+    """Return a lookup function as `Objects`."""
+    return objects if isinstance(objects, outlines.Objects) else _Function(objects)
+
+
+def look_up(self: outlines.Objects, kind: str, namespace: str, name: str) -> Any:
+    """Answer as a lookup function did."""
+
+    def tiers() -> JsonObject:
+        layers = self.projected(koordinator.NETWORKS, "default") or ()
+        return {
+            "tiers": tuple(self.tiers()),
+            "unknown": {called for _, called in self.tiers() if not self.is_level(called)},
+            "layers": {layer: label if self.is_level(label) else "" for layer, label in layers},
+        }
+
+    answers: dict[str, Callable[[], Any]] = {
+        NAMESPACE: lambda: (
+            ((labels := self.namespace_labels(name)) and {"metadata": {"name": name, "labels": labels}}) or None
+        ),
+        SHARED_GROUP: lambda: {"gangs": self.gangs_sharing(namespace, name)},
+        NAMED_GROUP: lambda: {"pods": self.pods_naming(namespace, name)},
+        WATCHED: lambda: {} if self.is_watched(_KNOWN.kinds[name]) else None,
+        TIERS: tiers,
+        KAI_TOPOLOGY: lambda: self.projected(kai.TOPOLOGIES, name),
+        TENANT: lambda: {"metadata": {"name": name}} if self.has_quota(name) else None,
+        REVISIONS: lambda: {"items": self.labelled(leader_worker_sets.REVISIONS, namespace, name)},
+        GRANTED: lambda: {"pods": self.admitted_pods(namespace, name)},
+        SINGLE_POD: lambda: (
+            {"metadata": {"namespace": namespace}} if self.has_standalone_pod(namespace, name) else None
+        ),
+    }
+    return answers[kind]() if kind in answers else self.get(kind, namespace, name)
+
+
+def view_object(self: gang_views.GangView, kind: str, namespace: str, name: str) -> Any:
+    """Return an object that describes gangs, or the answer to one of the other questions."""
+    if kind == SINGLE_POD and (single := self.known.gangs.single(namespace, name)):
+        return {"metadata": {"namespace": namespace, "name": single}}
+    return look_up(self.objects, kind, namespace, name)
+
+
+def nothing(kind: str, namespace: str, name: str) -> None:
+    """Find no object."""
+
+
+def revisions(self: gang_index.GangIndex, namespace: str, owner: str) -> list[mirror.Key]:
+    """Return the ControllerRevisions of a LeaderWorkerSet."""
+    return self.labelled(leader_worker_sets.REVISIONS.store, namespace, owner)
+
+
+def _kinds(trait: str) -> tuple[str, ...]:
+    return tuple(kind for kind, each in _KNOWN.gangs.items() if getattr(each, trait))
+
+
+def _keys(member: str) -> tuple[str, ...]:
+    return tuple(key for each in _KNOWN.schedulers for key in getattr(each, member))
+
+
+# Tables that the registry has replaced.
+WITH_TEMPLATES, WITH_MINIMUM, GROUP_GANGS = _kinds("has_templates"), _kinds("has_minimum"), _kinds("is_group")
+WITH_FIELD, WHOLE, LOOSE = _kinds("minimum_field"), _kinds("whole_roles"), _kinds("provisional")
+GATING, GROUP_OBJECTS = _kinds("gates_members"), (*WITH_FIELD, *_kinds("nested"))
+COMPANION_KINDS, OWN_GANGS = (identities.ANNOTATED, *GATING), (identities.STANDALONE, *WITH_TEMPLATES)
+FIELDS = {kind: _KNOWN.gangs[kind].minimum_field for kind in WITH_FIELD}
+PREFIXES = {each.prefix: kind for kind, each in _KNOWN.gangs.items()}
+JOB_APIS = {kind: _KNOWN.kinds[kind].api_version for kind in _kinds("is_job")}
+POD_SETS = dict(leader_worker_sets.LeaderWorkerSet.pod_set_names)
+REVIEWED = tuple(kind for each in _KNOWN.workloads.values() for kind in each.reviewed_kinds)
+BATCH_JOB = jobs.KIND, _KNOWN.kinds[jobs.KIND].api_version
+TOGETHER = tuple(_KNOWN.unwatched_jobs)
+LATE = {kind: job.late_pod_set for kind, job in _KNOWN.unwatched_jobs.items() if job.late_pod_set}
+NAMING = ("StatefulSet", *(kind for kind, job in _KNOWN.unwatched_jobs.items() if job.keeps_pod_names))
+POD_GROUP_KEYS = {key: group.watch.kind for key, group in _KNOWN.groups_by_key.items()}
+_GROUPS = {each.pod_group.watch.kind: each.pod_group for each in _KNOWN.schedulers if each.pod_group}
+VERSIONS = {kind: group.watch.api_version for kind, group in _GROUPS.items()}
+BATCH_GROUPS = {kind: _KNOWN.kinds[kind].store for kind in POD_GROUP_KEYS.values()}
+GROUP_STORES = {kind: _KNOWN.kinds[kind].store for kind in (*GROUP_OBJECTS, jobs.KIND, *BATCH_GROUPS)}
+PLURALS = {kind: watch.store for kind, watch in _KNOWN.kinds.items()} | mirrored_objects.CORE_STORES
+OWNER_STORES = tuple(PLURALS[kind] for kind in (*WITH_TEMPLATES, well_known.WORKLOAD))
+QUEUE_STORE, NETWORK_STORE = volcano.QUEUES.store, koordinator.NETWORKS.store
+COUNTED_GROUPS, MINIMUM_KEYS, TOPOLOGY_KEYS = _keys("name_keys"), _keys("minimum_keys"), _keys("topology_keys")
+OWNER_KEYS, GROUPED = _keys("owner_keys"), _KNOWN.grouping_keys
+GROUP_KEYS = _KNOWN.scheduler_keys - {coscheduling.GROUP}
+UNREAD_GROUPS, QUEUE_KEYS = (*volcano.GROUPS, kai.GROUP), (kai.QUEUE, volcano.QUEUE)
+OTHER_GANGS = (*UNREAD_GROUPS, yunikorn.TASK_GROUP, *COUNTED_GROUPS)
+DOMAINS = tuple(each.domain for each in _KNOWN.schedulers if each.domain)
+KNOWN_KEYS = frozenset((*_keys("known_keys"), *COUNTED_GROUPS, *MINIMUM_KEYS, *OTHER_GANGS))
+IGNORED_KEYS = re.compile("|".join((*filter(None, (each.ignored_keys for each in _KNOWN.schedulers)), r"internal\..*")))
+WITHOUT_WISH = (*(("queue", name) for name in group_objects.DEFAULT_QUEUES), ("preemptibility", "preemptible"))
+MINIMUM_FIELDS, LASTING_FIELDS = ("minMember", kai.LEAST_SUBGROUPS), kai.PodGroup.lasting_fields
+LASTING_MARKS = (names.TENANT, names.PREEMPTIBLE, *_keys("protection_keys"))
+
+
+def _reader(kind: str) -> Reader:
+    def read(identity: Identity, members: Members, objects: Any) -> tuple[outlines.GangOutline, ...]:
+        return _KNOWN.gangs[kind].outline(identity, members, typed(objects))
+
+    return read
+
+
+def _namer(kind: str) -> Callable[[str, str], Identity]:
+    return lambda namespace, name: _KNOWN.gangs[kind].identity(namespace, name)
+
+
+READERS = {kind: _reader(kind) for kind in _KNOWN.gangs if kind != identities.PREBUILT}
+read_job, read_jobset, read_replica = READERS[jobs.KIND], READERS[jobsets.KIND], READERS[leader_worker_sets.KIND]
+read_native, read_composite = READERS[well_known.POD_GROUP], READERS[well_known.COMPOSITE_POD_GROUP]
+read_sigs, read_group = READERS[coscheduling.KIND], READERS[labelled_groups.KIND]
+read_kueue, read_annotated = READERS[well_known.KUEUE_POD_GROUP], READERS[identities.ANNOTATED]
+read_standalone = READERS[identities.STANDALONE]
+job, jobset, prebuilt = _namer(jobs.KIND), _namer(jobsets.KIND), _namer(identities.PREBUILT)
+composite, marked = _namer(well_known.COMPOSITE_POD_GROUP), _namer(labelled_groups.KIND)
+renamed = property(replacements.is_renamed)
+
+
+class Group(group_objects.PodGroup):
+    """Makes the PodGroup of the scheduler whose kind is given."""
+
+    def __new__(cls, kind: str, namespace: str, name: str, item: JsonObject | None, objects: Any = nothing) -> Any:
+        return _GROUPS[kind](namespace, name, item, typed(objects))
+
+
+# What every PodGroup had, and today only that of Volcano or KAI has.
+group_kind = property(lambda group: group.watch.kind)
+
+
+def no_policies(self: group_objects.PodGroup) -> list[task_minimums.Policy]:
+    """Return no policies."""
+    return []
+
+
+def no_subgroups(self: group_objects.PodGroup) -> None:
+    """Return no subgroups."""
+
+
+def own_task(self: group_objects.PodGroup, pod: pods.Pod) -> tuple[str, None]:
+    """Return the task of a pod, which has no policy."""
+    return self.task_of(pod), None
+
+
+def stale(group: group_objects.PodGroup, members: Iterable[pods.Pod]) -> dict[str, list[pods.Pod]]:
+    """Return the placed pods of each subgroup that is below its minimum."""
+    return group.stale(members)
+
+
+def sigs(namespace: str, name: str, objects: Any) -> group_objects.PodGroup:
+    """Return a PodGroup of scheduling.x-k8s.io."""
+    return coscheduling.PodGroup(namespace, name, typed(objects).get(coscheduling.KIND, namespace, name))
+
+
+def awaited_queue(members: Iterable[pods.Pod], objects: Any, states: Mapping[tuple[str, str], str]) -> str:
+    """Say for which closed Queue of Volcano some pods wait, by the `states` of all Queues."""
+
+    class WithStates(_Function):
+        def projected(self, kind: Any, name: str) -> Any:
+            return states.get(("", name))
+
+    return batch_pod_groups.closed_queue(members, WithStates(objects))
+
+
+def waits(pod: pods.Pod, jobsets: Mapping[tuple[str, str], JsonObject], claimed: Container[str], objects: Any) -> bool:
+    """Return whether a pod without claims is created together with others of its gang that may have some."""
+    identity, owners = identities.gang_of(pod, typed(objects)), _Function(lambda _, *key: jobsets.get(key))
+    return (
+        identity is not None and not pod.group and operators.of(identity).awaits_devices(identity, pod, claimed, owners)
+    )
+
+
+def joined(identity: Identity, objects: Any) -> Identity:
+    """Return the identity of the gang that a PodGroup belongs to."""
+    pod = pods.Pod(identity.namespace, "", "", "", {}, {}, group=identity.owner)
+    is_group = identity.kind == well_known.POD_GROUP
+    return (is_group and identities.gang_of(pod, typed(objects))) or identity
+
+
+def is_part(pod: pods.Pod, objects: Any) -> bool:
+    """Return whether the pods of a pod's Job are to start only together with others."""
+    return jobs.Job().is_part(pod, typed(objects))
+
+
+def behind_first(stages: Sequence[outlines.GangOutline]) -> list[Identity]:
+    """Return the stages of a JobSet that wait for the first one."""
+    return jobsets.JobSet().blocked_stages(stages)
+
+
+def lacking(identity: Identity, members: Members, objects: Any) -> int:
+    """Return by how many pods a group is below its minimum."""
+    return operators.of(identity).lacking(identity, members, typed(objects))
+
+
+def lacking_of_pod_group(identity: Identity, members: Members, objects: Any) -> int:
+    """Return the same of a PodGroup of Kubernetes or coscheduling, 0 for other gangs."""
+    return lacking(identity, members, objects) if identity.kind in WITH_FIELD else 0
+
+
+def disagreement(workload: observed_gangs.ObservedGang, objects: Any) -> str:
+    """Say how the minimums differ that the pods of a group carry."""
+    return operators.of(workload.identity).disagreement(workload, typed(objects))
+
+
+def unread(workload: observed_gangs.ObservedGang, objects: Any) -> Iterator[str]:
+    """Yield a sentence for each key or field for another scheduler that has no effect."""
+    return iter(unread_keys.of(workload, typed(objects)))
+
+
+def unread_shares(annotations: Mapping[str, str], scheduler: str | None) -> tuple[str, ...]:
+    """Return a sentence for each annotation that asks KAI for a part of a GPU."""
+    return tuple(unread_keys.on_template(annotations, scheduler))
+
+
+def executors_text(workload: observed_gangs.ObservedGang) -> str:
+    """Say after a semicolon why executors start together."""
+    return spark.Spark().minimum_advice(workload)
+
+
+def is_named_after(identity: Identity, pod: pods.Pod, group: str) -> bool:
+    """Return whether a group is that of one owner."""
+    return operators.of(identity).owns_group(identity, pod, group)
+
+
+def coming_pods(asked: kueue.Workload, identity: Identity, objects: Any) -> kueue.Workload:
+    """Return a Workload with the counts and places of the pods that will ask for devices at once."""
+    operator = _KNOWN.workloads.get(identity.kind)
+    podsets = operator.pod_sets(identity, asked.podsets, typed(objects)) if operator else asked.podsets
+    return replace(asked, podsets=tuple(podset for podset in podsets if podset.count) or asked.podsets)
+
+
+def podless_advice(known: Any, workload: observed_gangs.ObservedGang) -> str:
+    """Say after a semicolon that the operator of a gang waits for Volcano's verdict."""
+    return volcano.Volcano().missing_pods_advice(workload.identity, known.gangs.objects)
+
+
+def successors(
+    view: gang_views.GangView, identity: Identity, owners: Any, owned: bool, renamed: bool
+) -> interfaces.Replacement:
+    """Return whether a gang gets other pods when its present ones are gone."""
+    return operators.of(identity).replacement(identity, interfaces.Controllers(owners, owned, renamed), view.objects)
+
+
+def successors_of_ending(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Any:
+    """Return the same of a gang all of whose pods others have deleted."""
+    return replacements.of_terminating(workload, view.objects)
+
+
+def is_evicted_for_good(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether no pods will replace those of an evicted gang."""
+    return replacements.is_evicted_for_good(workload, view.objects)
+
+
+def _asker(question: str, kind: str = "") -> Callable[[gang_views.GangView, Identity], Any]:
+    """Return a function that puts a question to the operator of a gang; with a `kind`, others answer ""."""
+
+    def ask(view: gang_views.GangView, identity: Identity) -> Any:
+        return getattr(operators.of(identity), question)(identity, view.objects) if kind in ("", identity.kind) else ""
+
+    return ask
+
+
+comes_back, stopped_by, is_suspended = _asker("wants"), _asker("stopped_by"), _asker("is_suspended")
+suspended_job, scaled_workers = _asker("obstacle", jobsets.KIND), _asker("obstacle", leader_worker_sets.KIND)
+
+
+def has_marked_group(view: gang_views.GangView, identity: Identity) -> bool:
+    """Return whether a group of another scheduler has a PodGroup that nobody has deleted."""
+    return operators.of(identity).may_restart(identity, (), view.objects)

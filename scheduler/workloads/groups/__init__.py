@@ -1,0 +1,1 @@
+"""What the operators share that read groups of pods: labels, PodGroups, minimums and tasks."""

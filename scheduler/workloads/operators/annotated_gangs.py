@@ -1,0 +1,112 @@
+"""Gangs that their pods name in ``muster.dev/gang-name``, which precedes what any operator says."""
+
+from collections.abc import Collection, Container, Sequence
+from dataclasses import replace
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import names
+from scheduler.objects import pods
+from scheduler.workloads import (
+    identities,
+    interfaces,
+    observed_gangs,
+    operators,
+    outlines,
+    recreated_owners,
+    replacements,
+    well_known,
+)
+from scheduler.workloads.groups import group_labels, group_outlines
+
+
+class Annotated(interfaces.GangOperator):
+    """Users write the name, or the admission check does for an `UnwatchedJob`."""
+
+    kind, prefix = identities.ANNOTATED, "gang"
+    grouping_keys = (names.GANG_NAME,)
+
+    def owner_name(self, pod: pods.Pod) -> str:
+        return identities.written_name(pod)
+
+    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+        """An elastic job, such as a Ray cluster that scales itself, has no size to write."""
+        name, elastic = _gang_name(item, owner), outlines.annotations(item).get(well_known.KUEUE_ELASTIC) == "true"
+        if not name and owner.kind in operators.registry().unwatched_jobs and not elastic:
+            name = f"{owner.kind.lower()}-{owner.name}"
+        return self.identity(item["metadata"].get("namespace", ""), name) if name else None
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Outline a gang of pods that carry its name and size in annotations of ours.
+
+        Pods above that size join it: a rolling update has them before it deletes others, an autoscaler adds them.
+        """
+        where = f"gang {identity.namespace}/{identity.owner}"
+        for member in members:
+            _same_name(member)
+        members = group_outlines.latest_run(
+            recreated_owners.without_former(members), lambda pod: group_outlines.written_size(pod, names.GANG_SIZE)
+        )
+        size = group_outlines.agreed_size(members, names.GANG_SIZE, where)
+        size += _has_late_pod(members, size) - sum(map(outlines.has_succeeded, members))
+        living = sum(not member.gone and not member.deleting for member in members)
+        elastic = any(names.MIN_MEMBER in member.annotations for member in members)
+        least = 0 if living <= size or elastic else max(1, size)
+        in_part = elastic or living > size  # its last ranks may be left out
+        seated = tuple(
+            outlines.IndexedPod(None, pod, turn=(0, in_part and not group_labels.leads(pod), False)) for pod in members
+        )
+        part = replace(group_outlines.mixed_role(where, seated, max(living, size)), full=size)
+        return (outlines.GangOutline(identity, group_outlines.eldest(members), where, (part,), min_member=least),)
+
+    def awaits_devices(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+    ) -> bool:
+        """The first pod does not tell whether others will have devices."""
+        return True
+
+    def replacement(
+        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
+    ) -> interfaces.Replacement:
+        return replacements.by_controllers(identity.namespace, controllers, objects)
+
+    def may_restart(
+        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
+    ) -> bool:
+        return any(kind in operators.registry().unwatched_jobs for kind, _ in controllers)
+
+
+def _gang_name(item: JsonObject, owner: pods.Owner) -> str:
+    """Return the gang that all pod templates with claims of a Workload name; "" where they name none, or several."""
+    sets = ((each.get("name"), each.get("template") or {}) for each in (item.get("spec") or {}).get("podSets") or ())
+    templates = [template for name, template in sets if _named(template) or name != identities.late_pod_set(owner.kind)]
+    claiming = [template for template in templates if (template.get("spec") or {}).get("resourceClaims")]
+    gang_names = set(map(_named, claiming or templates))
+    return gang_names.pop() if len(gang_names) == 1 else ""
+
+
+def _named(template: JsonObject) -> str:
+    return outlines.annotations(template).get(names.GANG_NAME) or outlines.labels(template).get(names.GANG_NAME) or ""
+
+
+def _has_late_pod(members: Sequence[pods.Pod], size: int) -> bool:
+    """Return whether a gang's late pod has come: it is there, or was when the others were placed."""
+    marked = [pod for pod in members if names.LATE_POD in pod.annotations]
+    return any(
+        pod.annotations[names.LATE_POD] == names.THIS_POD or group_outlines.planned_size(pod) > size for pod in marked
+    )
+
+
+def _same_name(pod: pods.Pod) -> None:
+    """Refuse a pod whose annotation and label name two gangs."""
+    label, note = pod.labels.get(names.GANG_NAME), pod.annotations.get(names.GANG_NAME)
+    if label and note and label != note:
+        raise bad_input.BadInput(
+            f"is another than the annotation's, {note}",
+            file=f"pod {pod.key}",
+            field=f"metadata.labels[{names.GANG_NAME}]",
+            value=label,
+            remedy="write one of the two, or the same in both",
+        )

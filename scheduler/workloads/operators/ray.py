@@ -1,0 +1,135 @@
+"""KubeRay. Its clusters are gangs through Kueue or a PodGroup; the labels of their pods show worker groups and replicas."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.model import names
+from scheduler.objects import pods
+from scheduler.workloads import interfaces
+from scheduler.workloads.groups import group_labels, task_minimums
+
+# Labels of pods; the last two only on those of a replica with several hosts.
+OWNER = "ray.io/originated-from-crd"
+NODE_TYPE = "ray.io/node-type"
+GROUP = "ray.io/group"
+REPLICA, HOST = "ray.io/worker-group-replica-name", "ray.io/replica-host-index"
+
+SUBMITTER = "submittergroup"
+"""KubeRay's task group of YuniKorn for the pod that submits a RayJob; Kueue calls its pod set otherwise."""
+
+
+class Ray(interfaces.Operator):
+    """ray.io."""
+
+    task_labels = (NODE_TYPE,)
+    unwatched_jobs = {
+        "RayCluster": interfaces.UnwatchedJob(keeps_pod_names=False),
+        "RayJob": interfaces.UnwatchedJob(keeps_pod_names=False, late_pod_set="submitter"),
+    }
+
+    def is_cleanup(self, pod: pods.Pod) -> bool:
+        """KubeRay copies that pod from the head when all other pods are gone."""
+        return pod.labels.get(NODE_TYPE) == "redis-cleanup"
+
+    def is_irreplaceable(self, pod: pods.Pod) -> bool:
+        return (pod.labels.get(OWNER), pod.labels.get(NODE_TYPE)) == ("RayJob", "head")
+
+    def refine(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
+        least = needs.least
+        if needs.tasks is None:
+            tasks = worker_groups(members, least)
+            return replace(needs, least=max(least, tasks.least), tasks=tasks) if tasks else needs
+        named, tasks = needs.tasks.least, _in_replicas(members, least, needs.tasks)
+        # Pods of other gangs may count for the tasks.
+        return replace(needs, least=max(least, min(least, named) + tasks.least - named), tasks=tasks)
+
+
+def worker_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:
+    """Return one replica for the head and for each worker group of a RayCluster whose group has only a sum that covers these.
+
+    The pods do not carry ``minReplicas``. A worker group that has pods from the start most likely needs some. A replica
+    with several hosts works only whole, whether it is needed or not.
+    """
+    living = [pod for pod in members if not pod.gone]
+    if not (all(GROUP in pod.labels for pod in living) and _is_unannotated(living)):
+        return None
+    # A group that an autoscaler has added since the start is not needed.
+    started = any(pod.released for pod in living)
+    needed = {_ray_group(pod) for pod in living if not started or pod.released or pod.node}
+    # Nor is one without protection, where the head and the protected workers make up the sum.
+    baseline = [pod for pod in living if pod.labels.get(NODE_TYPE) == "head" or group_labels.is_protected(pod)]
+    if len(baseline) >= least and any(pod.labels.get(NODE_TYPE) == "worker" for pod in baseline):
+        needed &= set(map(_ray_group, baseline))
+    hosts = _ray_hosts(living)
+    covered = sum(hosts.get(name, 1) for name in needed) <= least
+    if hosts:
+        replicas = task_minimums.of_policies(
+            _RayCluster(least, hosts, needed if covered else set()), members, (), sheds=True
+        )
+        return replace(replicas, noun="replica", nouns=dict.fromkeys(replicas.nouns, "worker group"))
+    workers = {_ray_group(pod) for pod in living if pod.labels.get(NODE_TYPE) == "worker"}
+    return (
+        task_minimums.Tasks("worker group", dict.fromkeys(needed, 1), _ray_group)
+        if covered and len(workers) > 1
+        else None
+    )
+
+
+def _is_unannotated(living: Sequence[pods.Pod]) -> bool:
+    """Return whether no annotation of Muster says what some pods need."""
+    return all(task_minimums.may_part(pod) and names.MIN_MEMBER not in pod.annotations for pod in living)
+
+
+def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: task_minimums.Tasks) -> task_minimums.Tasks:
+    """Return the tasks that a group names, with whole replicas in the place of the pods of those with several hosts."""
+    living = [pod for pod in members if not pod.gone]
+    if not (tasks.plain and (hosts := _ray_hosts(living)) and _is_unannotated(living)):
+        return tasks
+    replicas = task_minimums.of_policies(_RayCluster(least, hosts, set(), tasks), members, (), sheds=True)
+    return replace(replicas, noun="replica", nouns=dict.fromkeys(replicas.nouns, tasks.noun))
+
+
+@dataclass(frozen=True, slots=True)
+class _RayCluster:
+    """A RayCluster as a `task_minimums.Partitioned`: a replica with several hosts is a subgroup.
+
+    The tasks are those that its group has `named`, or else the other worker groups that are `needed`.
+    """
+
+    minimum: int
+    hosts: Mapping[str, int]
+    needed: set[str]
+    named: task_minimums.Tasks | None = None
+
+    def least(self) -> int:
+        return self.minimum
+
+    def tasks(self) -> dict[str, int]:
+        return dict(self.named.minimums) if self.named else dict.fromkeys(self.needed - self.hosts.keys(), 1)
+
+    def policies(self) -> list[task_minimums.Policy]:
+        return list(map(self._policy, self.hosts))
+
+    def task_of(self, pod: pods.Pod) -> str:
+        return self.named.of(pod) if self.named else _ray_group(pod)
+
+    def subgroup_of(self, pod: pods.Pod) -> tuple[str, task_minimums.Policy | None]:
+        group, replica = _ray_group(pod), pod.labels.get(REPLICA)
+        return (replica, self._policy(group)) if replica and group in self.hosts else (self.task_of(pod), None)
+
+    def _policy(self, group: str) -> task_minimums.Policy:
+        return task_minimums.Policy(group, self.hosts[group], int(group in self.needed))
+
+
+def _ray_hosts(living: Iterable[pods.Pod]) -> dict[str, int]:
+    """Return ``numOfHosts`` of the worker groups with several, as far as their pods show it: they carry only an index."""
+    indices: dict[str, set[str]] = defaultdict(set)
+    for pod in living:
+        if pod.labels.get(REPLICA) and HOST in pod.labels:
+            indices[_ray_group(pod)].add(pod.labels[HOST])
+    return {group: max(2, len(seen)) for group, seen in indices.items()}
+
+
+def _ray_group(pod: pods.Pod) -> str:
+    return pod.labels.get(GROUP, "")

@@ -1,0 +1,34 @@
+"""Spark. Its PodGroup has ``minMember: 1``, and counts the executors only in ``minResources``."""
+
+from collections.abc import Iterable
+
+from scheduler.objects import pods
+from scheduler.workloads import interfaces, observed_gangs, outlines
+from scheduler.workloads.groups import group_objects
+from scheduler.workloads.operators.spark import applications
+
+
+class Spark(interfaces.Operator):
+    """spark-submit and the Spark operators."""
+
+    task_labels = (applications.ROLE,)
+
+    def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+        has_driver = any(applications.is_driver(member.pod) for member in workload.members)
+        counts_gpus = applications.MIN_GPUS in (group.spec.get("minResources") or ())
+        return applications.are_executors(workload) or (has_driver and counts_gpus)
+
+    def is_executor(self, pod: pods.Pod) -> bool:
+        return pod.labels.get(applications.ROLE) == "executor"
+
+    def executors(self, driver: pods.Pod, objects: outlines.Objects) -> Iterable[pods.Pod] | None:
+        if not applications.is_driver(driver) or driver.gone or driver.deleting:
+            return None
+        own = objects.pods_with_label(applications.APPLICATION, driver.labels.get(applications.APPLICATION, ""))
+        return (pod for pod in own if pod.namespace == driver.namespace and pod.uid != driver.uid)
+
+    def minimum_advice(self, workload: observed_gangs.ObservedGang) -> str:
+        least = workload.gang.minimum if workload.gang and applications.are_executors(workload) else 0
+        if least <= max(1, workload.min_member):
+            return ""
+        return f"; {least} executors start together, by spec.minResources of their PodGroup"

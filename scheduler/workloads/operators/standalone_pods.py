@@ -1,0 +1,41 @@
+"""A pod that is in no gang is a gang of its own."""
+
+from collections.abc import Sequence
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.objects import pods
+from scheduler.workloads import identities, interfaces, observed_gangs, outlines
+from scheduler.workloads.groups import group_outlines
+
+
+class StandalonePod(interfaces.GangOperator):
+    """The last resort."""
+
+    kind, prefix = identities.STANDALONE, "pod"
+    provisional = True
+
+    def owner_name(self, pod: pods.Pod) -> str:
+        return pod.name
+
+    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+        return self.identity(item["metadata"].get("namespace", ""), owner.name) if owner.kind == "Pod" else None
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Outline a pod that stands alone."""
+        seated = tuple(outlines.IndexedPod(0, member) for member in members)
+        where = f"pod {identity.namespace}/{identity.owner}"
+        slots = range(0 if members and all(member.finished for member in members) else 1)
+        part = outlines.RoleOutline("pod", where, slots, seated, full=1)
+        owner = next((group_outlines.as_owner(member) for member in members), pods.Owner())
+        # A cleanup is the last stage of a larger gang, and has the minimum of that.
+        whole = outlines.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0
+        return (outlines.GangOutline(identity, owner, where, (part,), in_all_stages=whole),)
+
+    def replacement(
+        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
+    ) -> interfaces.Replacement:
+        """A StatefulSet creates the next pod under the same name."""
+        same_name = controllers.complete and not controllers.renamed
+        return interfaces.Replacement.AT_ONCE if same_name else interfaces.Replacement.NONE

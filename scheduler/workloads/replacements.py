@@ -1,0 +1,78 @@
+"""Whether a gang gets new pods when its present ones are gone. Its operator decides; this is what all have in common."""
+
+from scheduler.objects import pods
+from scheduler.workloads import identities, interfaces, observed_gangs, operators, outlines, well_known
+
+Replacement = interfaces.Replacement
+
+
+def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Replacement:
+    """Return whether all pods of a gang would be replaced."""
+    owners = [member.pod.owner for member in workload.members]
+    named = {(owner.kind, owner.name) for owner in owners if owner.uid}
+    controllers = interfaces.Controllers(named, all(owner.uid for owner in owners), is_renamed(workload))
+    return operators.of(workload.identity).replacement(workload.identity, controllers, objects)
+
+
+def of_terminating(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Replacement | None:
+    """Return the same of a gang that ran, and all of whose pods others have deleted; None for any other gang."""
+    left = [member.pod for member in workload.members if not member.pod.gone]
+    if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
+        return None
+    if not operators.of(workload.identity).has_templates and all(_is_scaled_away(pod, objects) for pod in left):
+        return Replacement.NONE
+    return of(workload, objects)
+
+
+def is_evicted_for_good(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+    """Return whether all pods of an evicted gang are terminating, and none will replace them under its name."""
+    ending = workload.evicted and all(member.pod.deleting or member.pod.gone for member in workload.members)
+    return bool(ending) and of(workload, objects) is Replacement.NONE
+
+
+def is_wanted(stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    """Return whether an owner with templates exists that still wants a gang."""
+    return operators.of(stage).wants(stage, objects)
+
+
+def is_unwanted(stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    """Return whether the owner is known to create no pods for a gang now, as a suspended Job."""
+    return operators.of(stage).has_templates and not is_wanted(stage, objects)
+
+
+def backs_off(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether a controller pauses before it replaces a lost pod of a gang, as a Job does."""
+    owning = (each for member in workload.members for each in operators.owning(member.pod))
+    return operators.of(workload.identity).is_job or any(each.is_job for each in owning)
+
+
+def keeps_name(pod: pods.Pod) -> bool:
+    """Return whether the controller of a pod is known to recreate it under the same name."""
+    job = operators.registry().unwatched_jobs.get(pod.owner.kind)
+    return job.keeps_pod_names if job else pod.owner.kind == "StatefulSet"
+
+
+def is_renamed(workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether a gang is a standalone pod whose replacement has another name, and so is another gang."""
+    owned = (member.pod for member in workload.members if member.pod.owner.kind)
+    return workload.identity.kind == identities.STANDALONE and not all(map(keeps_name, owned))
+
+
+def by_controllers(namespace: str, controllers: interfaces.Controllers, objects: outlines.Objects) -> Replacement:
+    """Return the replacement of a gang that no single object owns, from the controllers of its pods."""
+    if any(kind in well_known.REPLACING for kind, _ in controllers.names):
+        return Replacement.AT_ONCE
+    watched = operators.registry().workloads
+    known = [watched[kind].identity(namespace, name) for kind, name in controllers.names if kind in watched]
+    if any(is_wanted(identity, objects) for identity in known):
+        return Replacement.SOON
+    return Replacement.UNKNOWN if len(known) < len(controllers.names) else Replacement.NONE
+
+
+def _is_scaled_away(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    """Return whether the StatefulSet of a pod is gone or wants no pod of its ordinal; False if sets can't be watched."""
+    number = pod.name.removeprefix(f"{pod.owner.name}-")
+    if (pod.owner.api_version, pod.owner.kind) != ("apps/v1", "StatefulSet") or not number.isdecimal():
+        return False
+    wanted = objects.ordinals(pod.namespace, pod.owner.name)
+    return wanted is not None and int(number) not in wanted
