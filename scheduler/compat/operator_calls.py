@@ -2,15 +2,24 @@
 
 import re
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.cluster import gang_index, mirror, mirrored_objects
+from scheduler.cluster import foreign_devices, gang_index, mirror, mirrored_objects
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import names
 from scheduler.objects import kueue, pods
-from scheduler.workloads import identities, interfaces, observed_gangs, operators, outlines, replacements, well_known
+from scheduler.workloads import (
+    holds,
+    identities,
+    interfaces,
+    observed_gangs,
+    operators,
+    outlines,
+    replacements,
+    well_known,
+)
 from scheduler.workloads.groups import batch_pod_groups, group_objects, task_minimums, unread_keys
 from scheduler.workloads.operators import (
     coscheduling,
@@ -24,6 +33,7 @@ from scheduler.workloads.operators import (
     volcano,
     yunikorn,
 )
+from scheduler.workloads.operators.spark import driver_gates, drivers, executors
 
 Identity = observed_gangs.Identity
 Members = Sequence[pods.Pod]
@@ -351,3 +361,51 @@ suspended_job, scaled_workers = _asker("obstacle", jobsets.KIND), _asker("obstac
 def has_marked_group(view: gang_views.GangView, identity: Identity) -> bool:
     """Return whether a group of another scheduler has a PodGroup that nobody has deleted."""
     return operators.of(identity).may_restart(identity, (), view.objects)
+
+
+PODLESS_STORE, PODLESS_ADVICE = volcano.PodGroup.watch.store, volcano.PodGroup.podless_advice
+
+
+def _applying(
+    hold: holds.Hold,
+) -> Callable[[Any, Any, observed_gangs.ObservedGang, float], observed_gangs.ObservedGang]:
+    """Return a function that applies a hold to a gang that has not started, and schedules its next evaluation."""
+
+    def apply(core: Any, gang: Any, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:
+        started = gang.plan is not None or any(member.pod.place for member in workload.members)
+        if started or not workload.complete or (verdict := hold(core, workload, now)) is None:
+            return workload
+        core.registry.look_at(gang, verdict.recheck_at)
+        return verdict.workload
+
+    return apply
+
+
+executors_together = _applying(executors.hold_for_executors)
+driver_awaited = _applying(drivers.hold_for_earlier_executors)
+
+
+def queue_awaited(core: Any, gang: Any, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
+    """Return a gang as one that waits while its Queue is closed, or too few devices are distinct."""
+
+    def distinct(cluster: Any, seen: observed_gangs.ObservedGang, now: float) -> holds.Verdict | None:
+        why = foreign_devices.awaited(core.known, seen.gang) if seen.gang else ""
+        return holds.wait(seen, why, release=True) if why else None
+
+    return _applying(distinct)(core, gang, _applying(volcano.hold_for_queue)(core, gang, workload, 0.0), 0.0)
+
+
+@dataclass(eq=False)
+class DriverGates:
+    """Lets drivers of Spark go in the order of their priorities and ages."""
+
+    core: Any
+
+    def keeps(self, identity: Identity, pod: pods.Pod, now: float) -> bool:
+        """Return whether a gated pod is a driver that has to wait, and say that once."""
+        if held := driver_gates.hold_driver(self.core, identity, pod, now):
+            self.core.registry.look_for(identity, held.recheck_at)
+            if held.message and pod.uid not in self.core.reported_gates:
+                self.core.reported_gates.add(pod.uid)
+                self.core.executor.keep_gated(pod, held.message)
+        return held is not None

@@ -1,6 +1,7 @@
 """What the steps of the life cycle work with: views of the cluster, the machine and the writes, and their own memory."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+import math
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -13,7 +14,7 @@ from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import gang_views, pins, refused_nodes, scheduler_signs, workload_priorities
 from scheduler.model import names, node_admission
 from scheduler.objects import pods
-from scheduler.workloads import identities, observed_gangs, outlines, plans, well_known
+from scheduler.workloads import holds, identities, observed_gangs, outlines, plans, well_known
 
 GroupOrder = tuple[int, str, str]
 """Orders PodGroups: higher priority first, then the older."""
@@ -95,6 +96,9 @@ class Context:
         self.overdue = overdue_pods.OverduePods(self.known, wall_clock=self.wall_clock)
         self.places = queue_places.QueuePlaces(timestamps.timestamp(self.wall_clock()), wall_clock=self.wall_clock)
         self.refused = refused_nodes.RefusedNodes(self.known, wall_clock=self.wall_clock)
+        self.reported_gates: set[str] = set()  # UIDs of the pods that have the message of a `holds.PodHold`
+        self._answered_at = -math.inf
+        self._answers: dict[Hashable, Any] = {}
         self.pins = pins.Pins(self.known)
         self.priorities = workload_priorities.WorkloadPriorities(self.known)
 
@@ -148,6 +152,14 @@ class Context:
 
     def awaits_labels(self, nodes: node_admission.Admission) -> bool:
         return self.known.awaits_labels(nodes)
+
+    def once(self, question: Hashable, now: float, find: Callable[[], holds.Answer]) -> holds.Answer:
+        if now != self._answered_at:
+            self._answered_at, self._answers = now, {}
+        if question not in self._answers:
+            self._answers[question] = find()
+        answer: holds.Answer = self._answers[question]
+        return answer
 
     def seconds_until(self, stamp: str, after_s: float = 0.0) -> float:
         return timestamps.seconds(stamp) + after_s - self.wall_clock()

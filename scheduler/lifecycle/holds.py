@@ -4,15 +4,13 @@ A hold sees the gang as those before it have left it. One that makes it wait mak
 """
 
 from collections.abc import Callable
-from typing import Any, cast
 
 from scheduler.cluster import foreign_devices
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import closed_queues, group_minimum, self_affinity, stale_gangs, unplaced_members
-from scheduler.lifecycle.phases.operators import spark_drivers, spark_executors
+from scheduler.lifecycle.phases import group_minimum, self_affinity, stale_gangs, unplaced_members
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.workloads import holds
+from scheduler.workloads import holds, operators
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
@@ -43,9 +41,7 @@ def _of_operator(hold: holds.Hold) -> Hold:
 
 
 HOLDS: tuple[Hold, ...] = (
-    lambda ctx, gang, workload, now: Verdict(spark_executors.together(cast(Any, ctx), gang, workload, now)),
-    lambda ctx, gang, workload, now: Verdict(spark_drivers.awaited(cast(Any, ctx), gang, workload, now)),
-    lambda ctx, gang, workload, now: Verdict(closed_queues.awaited(cast(Any, ctx), gang, workload)),
+    *(_of_operator(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
     _before_start(hold_until_devices_are_distinct),
     _before_start(unplaced_members.hold_for_late_pod),

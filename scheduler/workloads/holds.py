@@ -4,14 +4,16 @@ They correspond to kube-scheduler's PreEnqueue plugins. A hold reads the cluster
 """
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from scheduler.gang import decision_machine
 from scheduler.model import node_admission
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, outlines
+
+Answer = TypeVar("Answer")
 
 
 class ClusterView(Protocol):
@@ -45,6 +47,9 @@ class ClusterView(Protocol):
 
     def awaits_labels(self, nodes: node_admission.Admission) -> bool:
         """Return whether the node labels that a selector reads are mirrored only from the next turn on."""
+
+    def once(self, question: Hashable, now: float, find: Callable[[], Answer]) -> Answer:
+        """Return what `find` does, from a cache that lasts while the time is the same."""
 
     def seconds_until(self, stamp: str, after_s: float = 0.0) -> float:
         """Return how long it is until `after_s` past a timestamp of the API; negative if that time has passed."""

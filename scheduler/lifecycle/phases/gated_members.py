@@ -3,7 +3,7 @@
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Condition, SetCondition, Step, Ungate, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases.operators import driver_gates, outranked_gangs
+from scheduler.lifecycle.phases.operators import outranked_gangs
 from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, operators, well_known
@@ -21,12 +21,7 @@ def is_gated(pod: pods.Pod) -> bool:
     return names.GATE in pod.gates and not (pod.claims or pod.gone)
 
 
-def ungate(
-    ctx: Context,
-    identity: observed_gangs.Identity,
-    now: float,
-    drivers: driver_gates.DriverGates | None = None,
-) -> Step[None]:
+def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[None]:
     """Let the members without devices of a gang go to kube-scheduler, unless they would only wait for the others."""
     living = [pod for pod in ctx.members(identity.key) if not (pod.gone or pod.deleting)]
     gated = list(filter(is_gated, living))
@@ -42,9 +37,26 @@ def ungate(
         if left_s > 0 and _is_forming(ctx, identity, workload, living):
             yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
             return
-        gated = [pod for pod in gated if not (drivers and drivers.keeps(identity, pod, now))]
+        gated = yield from _not_held(ctx, identity, gated, now)
     for pod in gated:
         yield from _ungate_unless_it_preempts(ctx, identity.key, pod, now)
+
+
+def _not_held(
+    ctx: Context, identity: observed_gangs.Identity, gated: list[pods.Pod], now: float
+) -> Step[list[pods.Pod]]:
+    """Return the members that no operator holds, and report once why the others wait."""
+    free = []
+    for member in gated:
+        verdicts = (hold(ctx, identity, member, now) for each in operators.registry().all for hold in each.pod_holds)
+        if (held := next(filter(None, verdicts), None)) is None:
+            free.append(member)
+            continue
+        yield WakeAt(identity, held.recheck_at)
+        if held.message and member.uid not in ctx.reported_gates:
+            ctx.reported_gates = {member.uid, *(uid for uid in ctx.reported_gates if uid in ctx.known.by_uid)}
+            yield SetCondition([member], Condition.HELD, held.message)
+    return free
 
 
 def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: float) -> Step[None]:

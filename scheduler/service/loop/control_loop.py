@@ -23,7 +23,7 @@ from scheduler.lifecycle import (
     tracked_gangs,
     unschedulable_nodes,
 )
-from scheduler.lifecycle.phases import pending_followers, podless_groups
+from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.views import gang_views, scheduler_signs
 from scheduler.model import reasons
 from scheduler.objects import kueue
@@ -35,6 +35,7 @@ from scheduler.service.loop import (
     decisions,
     executors,
     gang_updates,
+    podless_groups,
     reservation_requests,
     usage_updates,
     verifiers,

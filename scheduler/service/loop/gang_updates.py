@@ -13,7 +13,6 @@ from scheduler.lifecycle.phases import (
     running_gangs,
     stale_gangs,
 )
-from scheduler.lifecycle.phases.operators import driver_gates
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages
 from scheduler.objects import pods
@@ -41,12 +40,10 @@ class GangSync:
     _without_level: set[str] = field(default_factory=set)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
-    _drivers: driver_gates.DriverGates = field(init=False)
 
     def __post_init__(self) -> None:
         self._inherited = inherited_claims.ClaimInheritance(self.core)
         self._subgroups = stale_gangs.SubgroupEvictions(self.core)
-        self._drivers = driver_gates.DriverGates(self.core)
 
     def adopt_running(self, now: float) -> None:
         """Take over the gangs that have devices, before other gangs get any."""
@@ -137,7 +134,7 @@ class GangSync:
         core.executor.say_missing_volumes(identity.key)
         if not seen and identity.kind != "Pod":
             self._report_without_level(identity)
-        core.run(gated_members.ungate(core, identity, now, self._drivers), now)
+        core.run(gated_members.ungate(core, identity, now), now)
 
     def _only_grows(self, key: str) -> bool:
         """Return whether a gang has its minimum, all of its planned pods run on, and further ones wait."""

@@ -53,6 +53,8 @@ class PodGroup:
     lasting_fields: ClassVar[tuple[str, ...]] = ("queue", "priorityClassName")
     """These hold for its pods also after it is deleted."""
     preempts_only_to_minimum: ClassVar[bool] = False
+    podless_advice: ClassVar[str] = ""
+    """The Event for one that has neither pods nor a verdict of its scheduler; "" if no operator waits for that."""
 
     namespace: str
     name: str
@@ -101,6 +103,10 @@ class PodGroup:
         return (
             objects.get(well_known.PRIORITY_CLASS, "", name) if name and not name.startswith(SYSTEM_CLASSES) else None
         )
+
+    def awaits_verdict(self) -> bool:
+        """Return whether its owner is known to create no pods before that verdict."""
+        return False
 
     def closed_queue(self) -> str:
         """Say for which closed queue its pods wait; "" for none."""

@@ -23,7 +23,8 @@ OPERATORS = (
     "scheduler.workloads.operators.kueue_groups:PrebuiltWorkload",
     "scheduler.workloads.operators.labelled_groups:BatchGroup",
     "scheduler.workloads.operators.standalone_pods:StandalonePod",
-    # These define no gangs of their own. Where a pod has the keys of several schedulers, the first counts.
+    # These define no gangs of their own. Holds apply in this order; of several schedulers that a pod names, the first counts.
+    "scheduler.workloads.operators.spark:Spark",
     "scheduler.workloads.operators.yunikorn:YuniKorn",
     "scheduler.workloads.operators.volcano:Volcano",
     "scheduler.workloads.operators.kai:Kai",
@@ -31,7 +32,6 @@ OPERATORS = (
     "scheduler.workloads.operators.armada:Armada",
     "scheduler.workloads.operators.kubeflow:Kubeflow",
     "scheduler.workloads.operators.ray:Ray",
-    "scheduler.workloads.operators.spark:Spark",
 )
 
 

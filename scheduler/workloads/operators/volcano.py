@@ -93,6 +93,13 @@ class PodGroup(group_objects.PodGroup):
 
     watch = group_objects.watch("scheduling.volcano.sh/v1beta1", KIND, "podgroups.volcano.sh")
     parts_field, preempts_only_to_minimum = POLICIES, True
+    # Muster does not write that phase: where Volcano runs too, its jobs would get past their queues.
+    podless_advice = (
+        "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
+        "only Volcano's scheduler writes that. Then set status.phase of this one to Inqueue, "
+        "or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can. "
+        "Either way its pod templates need schedulerName: default-scheduler, or the operator writes another"
+    )
 
     @property
     def level(self) -> str:
@@ -102,6 +109,9 @@ class PodGroup(group_objects.PodGroup):
         """The name of a tier gives way to a level that is written for Muster."""
         notes = (outlines.annotations(self.item or {}), *(pod.annotations for pod in members))
         return "" if any(map(group_objects.has_level, notes)) else self.level
+
+    def awaits_verdict(self) -> bool:
+        return is_awaited(self.item or {})
 
     def closed_queue(self) -> str:
         queue = str(self.spec.get("queue") or "default")

@@ -5,13 +5,15 @@ from collections.abc import Iterable
 from scheduler.objects import pods
 from scheduler.workloads import interfaces, observed_gangs, outlines
 from scheduler.workloads.groups import group_objects
-from scheduler.workloads.operators.spark import applications
+from scheduler.workloads.operators.spark import applications, driver_gates, drivers, executors
 
 
 class Spark(interfaces.Operator):
     """spark-submit and the Spark operators."""
 
     task_labels = (applications.ROLE,)
+    gang_holds = (executors.hold_for_executors, drivers.hold_for_earlier_executors)
+    pod_holds = (driver_gates.hold_driver,)
 
     def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
         has_driver = any(applications.is_driver(member.pod) for member in workload.members)

@@ -1,25 +1,17 @@
-"""Says why a PodGroup of Volcano may get no pods: some operators wait for a phase that only Volcano writes.
-
-Muster does not write that phase: where Volcano runs too, its jobs would get past their queues.
-"""
+"""Says why a PodGroup may get no pods: some operators wait for a status that only its own scheduler writes."""
 
 import math
 from dataclasses import dataclass, field
 
 from scheduler.cluster import mirror, world
+from scheduler.workloads import operators
 from scheduler.workloads.groups import group_labels, group_objects
-from scheduler.workloads.operators import volcano
 from scheduler.writer import evictors, kubernetes_events
 
-STORE = volcano.PodGroup.watch.store
+KINDS = {kind.watch.store: kind for kind in operators.registry().groups_by_key.values() if kind.podless_advice}
 
-
-WHY = (
-    "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
-    "only Volcano's scheduler writes that. Then set status.phase of this one to Inqueue, "
-    "or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can. "
-    "Either way its pod templates need schedulerName: default-scheduler, or the operator writes another"
-)
+Key = tuple[str, mirror.Key]
+"""The store of a PodGroup, and its key there."""
 
 
 @dataclass(slots=True, eq=False)
@@ -36,23 +28,27 @@ class PodlessGroups:
     record: evictors.Record
     patience_s: float
     next_due: float = math.inf
-    _new: set[mirror.Key] = field(default_factory=set)
-    _due: dict[mirror.Key, float] = field(default_factory=dict)
+    _new: set[Key] = field(default_factory=set)
+    _due: dict[Key, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         # Any other group from before this leader may have had its pods, and outlived them.
-        self._new.update(key for key, item in self.known.store[STORE].items() if volcano.is_awaited(item))
+        for store, kind in KINDS.items():
+            self._new.update(
+                (store, key) for key, item in self.known.store[store].items() if kind(*key, item).awaits_verdict()
+            )
 
     def take(self, change: mirror.Change) -> None:
         """Take note of a PodGroup that is new, or has the name of an earlier one; and of one that has had a pod."""
         if change.kind == "pods" and change.after is None and change.before is not None:
             key = change.key[0], group_labels.named(change.before.labels, change.before.annotations)
-            self._new.discard(key)
-            self._due.pop(key, None)
-        if change.kind == STORE:
+            for store in KINDS:
+                self._new.discard((store, key))
+                self._due.pop((store, key), None)
+        if change.kind in KINDS:
             before, after = (item and item["metadata"].get("uid") for item in (change.before, change.after))
             if before != after:
-                self._new.add(change.key)
+                self._new.add((change.kind, change.key))
 
     def update(self, now: float) -> None:
         """Record an Event for each that is due, and again before the API server forgets it."""
@@ -60,13 +56,13 @@ class PodlessGroups:
             return
         self._due |= dict.fromkeys(self._new, now + self.patience_s)
         self._new.clear()
-        for key in sorted(key for key, due in self._due.items() if due <= now):
-            del self._due[key]
-            item = self.known.store[STORE].get(key)
+        for store, key in sorted(key for key, due in self._due.items() if due <= now):
+            del self._due[store, key]
+            item = self.known.store[store].get(key)
             if item is not None and not item["judged"] and not self.known.gangs.naming(*key):
-                if self.known.managed(key[0]):  # elsewhere the group is Volcano's business
-                    self._say(volcano.PodGroup(*key, item))
-                self._due[key] = now + kubernetes_events.WINDOW_S
+                if self.known.managed(key[0]):  # elsewhere the group is its own scheduler's business
+                    self._say(KINDS[store](*key, item))
+                self._due[store, key] = now + kubernetes_events.WINDOW_S
         self.next_due = min(self._due.values(), default=math.inf)
 
     def _say(self, group: group_objects.PodGroup) -> None:
@@ -80,4 +76,4 @@ class PodlessGroups:
             if each.get("controller")
         )
         for subject in subjects:
-            self.record(subject, kubernetes_events.Reason.GANG_INCOMPLETE, f"{group.where} {WHY}")
+            self.record(subject, kubernetes_events.Reason.GANG_INCOMPLETE, f"{group.where} {group.podless_advice}")

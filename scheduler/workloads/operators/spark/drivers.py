@@ -1,0 +1,85 @@
+"""Holds a driver of Spark back that would take the GPUs of an earlier driver's executors: then neither might ever end."""
+
+from dataclasses import dataclass
+
+from scheduler.gang import quotas
+from scheduler.model import gangs, node_admission, reasons
+from scheduler.snapshot import admissions
+from scheduler.workloads import holds, observed_gangs, operators
+from scheduler.workloads.groups import batch_pod_groups
+from scheduler.workloads.operators.spark import applications, turns
+
+
+@dataclass(frozen=True, slots=True)
+class _Application:
+    """One that lacks executors, with its share in GPU milli and the nodes of its driver; executors may ask for others."""
+
+    gang: gangs.Gang
+    share: turns.Share
+    nodes: node_admission.Admission
+    elsewhere: bool
+
+
+def hold_for_earlier_executors(
+    cluster: holds.ClusterView, workload: observed_gangs.ObservedGang, now: float
+) -> holds.Verdict | None:
+    """Hold a new driver with GPUs if only beside it some application could never get all its executors.
+
+    What other gangs hold does not count: they end by themselves. Nor do lower-priority applications.
+    """
+    asked, machine = workload.gang, cluster.machine
+    if asked is None or machine.knows(workload.identity.key) or (own := _application(cluster, workload)) is None:
+        return None
+    if cluster.awaits_labels(own.nodes):
+        return holds.wait(workload, "the labels of its nodes", now)
+    known = (_application(cluster, other) for other in cluster.submitted())
+    others = [other for other in known if other is not None and other.gang.priority >= asked.priority]
+    of_tenant = [other for other in others if other.gang.tenant == asked.tenant]
+
+    def in_quota(milli: int) -> bool:
+        return quotas.Ledger(machine.ledger.quotas).allows_more(asked.tenant, milli)
+
+    def in_fleet(milli: int) -> bool:
+        return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE
+
+    def in_open_nodes(milli: int) -> bool:
+        return milli <= int(machine.scoring.topology.gpus[machine.snapshot.up].sum()) * quotas.WHOLE
+
+    def in_own_nodes(milli: int) -> bool:
+        fleet = machine.scoring.topology
+        return milli <= int(fleet.gpus[admissions.admitted(fleet, own.nodes).both].sum()) * quotas.WHOLE
+
+    limits = (
+        (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
+        (others, in_fleet, "GPUs"),
+        (others, in_open_nodes, "GPUs"),
+        ([other for other in others if other.nodes == own.nodes and not other.elsewhere], in_own_nodes, "GPUs"),
+    )
+    for earlier, fits, what in limits:
+        able, shares = [each for each in earlier if fits(each.share.whole)], [each.share for each in earlier]
+        if able and turns.can_end(shares, fits) and not turns.can_end([*shares, own.share], fits):
+            first = reasons.some(sorted(other.gang.name for other in able), 1)
+            why = f"{what} that the executors of {first} need, by spec.minResources: else they might wait for good"
+            return holds.wait(workload, why, now + applications.PAUSE_S, release=True)
+    return None
+
+
+def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGang) -> _Application | None:
+    """Return a gang as an application, None unless it has a driver with claims and lacks executors."""
+    machine, whole = cluster.machine, _asked_milli(cluster, workload)
+    if not whole or workload.gang is None:
+        return None
+    name = workload.gang.name
+    counted = machine.held[name].counted() if name in machine.held else workload.gang
+    has = machine.ledger.need(counted)
+    nodes = next(member.pod.nodes for member in workload.members if applications.is_driver(member.pod))
+    elsewhere = any(member.pod.nodes != nodes for member in workload.members)
+    return _Application(workload.gang, turns.Share(has, whole - has), nodes, elsewhere) if whole > has else None
+
+
+def _asked_milli(cluster: holds.ClusterView, workload: observed_gangs.ObservedGang) -> int:
+    """Return the GPU milli in ``minResources`` of a group whose driver has claims and stays; 0 for other gangs."""
+    members = (member.pod for member in workload.members) if operators.of(workload.identity).of_batch_scheduler else ()
+    drivers = (pod for pod in members if applications.is_driver(pod) and not (pod.gone or pod.deleting))
+    group = next((batch_pod_groups.of(pod, cluster.objects) for pod in drivers), None)
+    return int(applications.amount(group, applications.MIN_GPUS) * quotas.WHOLE) if group else 0
