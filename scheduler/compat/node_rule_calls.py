@@ -6,7 +6,7 @@ from typing import Any, cast
 
 from scheduler.cluster import fleet, gang_index, subscriptions, unpinned_pods, world
 from scheduler.cluster.indexes import pod_terms
-from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views import gang_views, held_devices, write_checks
 from scheduler.model.node_admission import Admission, Requirement
 from scheduler.node_rules import (
     dynamic_resources,
@@ -27,6 +27,7 @@ from scheduler.node_rules import (
     volume_binding,
 )
 from scheduler.objects.pods import Pod
+from scheduler.workloads import plans
 from scheduler.workloads.observed_gangs import Identity, Member, ObservedGang
 
 _VOLUMES = volume_binding.VolumeBinding.wake_ups
@@ -143,6 +144,26 @@ def counted(self: gang_views.GangView, pod: Pod) -> Pod:
 def fixed(self: gang_views.GangView, pod: Pod) -> bool:
     """Do what `node_name.is_fixed` does."""
     return node_name.is_fixed(pod, self.known)
+
+
+def _on_view(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a function of `held_devices` as the method of the view that it was; 0.1.0 called a workload `found`."""
+    return lambda self, *args, **kwargs: function(
+        self.known, *args, **{"workload" if name == "found" else name: value for name, value in kwargs.items()}
+    )
+
+
+claims_of = _on_view(held_devices.claims_of)
+grants = _on_view(held_devices.grants)
+standing = _on_view(held_devices.standing)
+unplugged = _on_view(held_devices.unplugged)
+hidden = _on_view(held_devices.hidden)
+classes = _on_view(world.World.device_classes)
+
+
+def unwritten(self: gang_views.GangView, plan: plans.Plan, before: plans.Plan | None) -> bool:
+    """Do what `write_checks.unwritten` does."""
+    return write_checks.unwritten(plan, before)
 
 
 def _subscribers(topic: subscriptions.Topic) -> property:

@@ -17,6 +17,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import answer_types, expected_starts, history, loop_views, node_reservations
 from scheduler.gang import replacements
 from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import held_devices
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, reasons
 from scheduler.objects import node_selection, nodes, pods
@@ -314,7 +315,7 @@ class Explain:
         """Return whether a gang without a plan runs, on devices that its node does not publish now."""
         if self.loop.leads:
             return gang.key in self.loop.core.registry.hidden
-        return gang.plan is None and bool(self.loop.view.hidden(gang.workload, self.loop.compiled))
+        return gang.plan is None and bool(held_devices.hidden(self.loop.view.known, gang.workload, self.loop.compiled))
 
     def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
         """Return why a gang of the leader's queue waits."""
@@ -375,14 +376,14 @@ def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
 def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView) -> tracked_gangs.TrackedGang:
     """Return a gang that this replica does not track, as its claims show it."""
     gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
-    grants = loop.view.grants(workload, loop.compiled)
+    grants = held_devices.grants(loop.view.known, workload, loop.compiled)
     if workload.problem:
         gang.rejected()
     elif grants is not None and workload.gang is not None:
         core = loop.machine
         gated = any(member.pod.gates for member in workload.members)
         placement = replacements.located(loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers)
-        gang.recognised(loop.view.standing(workload, loop.compiled), placement, gated)
+        gang.recognised(held_devices.standing(loop.view.known, workload, loop.compiled), placement, gated)
     elif workload.complete:
         gang.waits()
     return gang

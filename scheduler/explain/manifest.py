@@ -250,7 +250,7 @@ class _Reader:
             why = f"it waits for {missing}"
             nowhere = node_admission.only((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
-        return pod_requests.of(pod, self._specs(pod), self.view.classes(), self.known.live)
+        return pod_requests.of(pod, self._specs(pod), self.known.device_classes(), self.known.live)
 
     def _may_get_company(self, pod: pods.Pod) -> bool:
         """Return whether the affinity of a pod may be to pods that come with it, or that the caller may not read."""

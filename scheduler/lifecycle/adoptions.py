@@ -9,7 +9,7 @@ from scheduler.lifecycle.actions import Decide, IndexPlan, Postpone, Step, Unind
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import plan_members, running_parts
+from scheduler.lifecycle.views import held_devices, plan_members, running_parts
 from scheduler.model import devices, names
 from scheduler.objects import claims
 from scheduler.snapshot import snapshots
@@ -27,16 +27,16 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
     _note_nodeless(ctx, gang)
     if _stays_foreign(ctx, running):
         return False
-    grants = view.grants(running, compiled) if running.complete else None
+    grants = held_devices.grants(view.known, running, compiled) if running.complete else None
     if grants is None:
-        if node := view.hidden(running, compiled):
+        if node := held_devices.hidden(view.known, running, compiled):
             yield from _wait_for(ctx, gang, node)
             return True
         ctx.registry.hidden.discard(gang.key)
         if gang.key in ctx.machine.hidden:
             yield Decide(events.GangCancelled(gang.key))
-        running = view.remaining(running, compiled) or running
-        grants = view.grants(running, compiled) if running is not gang.workload else None
+        running = running_parts.remaining(view, running, compiled) or running
+        grants = held_devices.grants(view.known, running, compiled) if running is not gang.workload else None
     if grants is None or running.gang is None or _has_left(ctx, running):
         return False
     if (pods := _kept_pods(running)) < len(running.members):
@@ -57,14 +57,14 @@ def _take_over(
         yield WakeAt(gang, ctx.conflicts[gang.key])
         return
     gated = ctx.leads and any(names.GATE in member.pod.gates for member in running.members)
-    plan = ctx.view.standing(running, ctx.compiled)
+    plan = held_devices.standing(ctx.known, running, ctx.compiled)
     if gang.plan is not None:
         ctx.places.keep(gang.key, now, now + patience.LOOK_S)
         yield UnindexPlan(gang.plan)
     gang.adopted(plan, now, gated)
     yield IndexPlan(gang.key, plan)
     holders = tuple(name for pod in plan.pods for name in _vacated(ctx, workload.identity.namespace, pod))
-    crippled = any(ctx.view.unplugged(pod, ctx.compiled) for pod in gang.pods)
+    crippled = any(held_devices.unplugged(ctx.known, pod, ctx.compiled) for pod in gang.pods)
     lasts_s = transitions.expected_s(ctx, running, now)
     place = ctx.places.take(workload, now), lasts_s
     times = _ran_s(ctx, running), ctx.places.waited_s(gang.key)
@@ -98,7 +98,11 @@ def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     workload, view, compiled = gang.workload, ctx.view, ctx.compiled
     if not gang.nodeless or gang.plan is None or not gang.settled or workload.evicted:
         return
-    running = None if view.hidden(workload, compiled) else view.remaining(workload, compiled)
+    running = (
+        None
+        if held_devices.hidden(view.known, workload, compiled)
+        else running_parts.remaining(view, workload, compiled)
+    )
     if running is not None and any(member.pod.uid in gang.nodeless for member in running.members):
         yield from adopt(ctx, gang, now)
 
@@ -114,7 +118,7 @@ def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     staying = {pod.uid for pod in bound if not (pod.gone or pod.deleting)}
     if not (staying and gang.settled and ctx.machine.knows(gang.key)):
         return
-    running = ctx.view.remaining(workload, ctx.compiled)
+    running = running_parts.remaining(ctx.view, workload, ctx.compiled)
     if running is not None and any(member.pod.uid in staying for member in running.members):
         yield from transitions.withdraw(ctx, gang, now)
 
@@ -125,7 +129,7 @@ def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
     Other pods outside the plan may have devices as well, but those may be promised to another gang.
     """
     bound = [pod for pod in gang.pods if pod.node and not (pod.gone or pod.deleting)]
-    lost = {pod.uid for pod in bound if ctx.view.unplugged(pod, ctx.compiled)}
+    lost = {pod.uid for pod in bound if held_devices.unplugged(ctx.known, pod, ctx.compiled)}
     if lost or gang.nodeless:
         gang.nodeless = frozenset(lost | (gang.nodeless - gang.planned) & {pod.uid for pod in bound})
 
@@ -137,7 +141,7 @@ def _stays_foreign(ctx: Context, workload: ObservedGang) -> bool:
     """
     if not workload.members or workload.members[0].pod.released or not ctx.view.left_alone(workload):
         return False
-    own = ctx.view.claims_of(workload.members[0].pod).values()
+    own = held_devices.claims_of(ctx.known, workload.members[0].pod).values()
     pools = foreign_usage.by_pool(row for claim in own for row in claim.rows or ())
     machine = ctx.known.live.machine
     return any(foreign_usage.has_unequal_shares(machine(pool), rows) for pool, rows in pools.items())
@@ -150,7 +154,7 @@ def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
     the claims do not consume.
     """
     known = ctx.known
-    own = (claim for member in running.members for claim in ctx.view.claims_of(member.pod).values())
+    own = (claim for member in running.members for claim in held_devices.claims_of(ctx.known, member.pod).values())
     shares = foreign_usage.by_pool(row for claim in own for row in claim.rows or () if row.share_id)
     for pool, rows in shares.items():
         places = {(row.driver, pool, row.device) for row in rows}
@@ -169,7 +173,7 @@ def _held_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[frozenset
     """Return the UIDs of a claim and the others of its pod, and what a plan holds of each of their devices in a pool."""
     known = ctx.known
     pod = next(filter(None, map(known.pod, sorted(known.gangs.users(claim)))), None)
-    together = {each.uid: each for each in (claim, *(ctx.view.claims_of(pod).values() if pod else ()))}
+    together = {each.uid: each for each in (claim, *(held_devices.claims_of(ctx.known, pod).values() if pod else ()))}
     machine, rows = known.live.machine(pool), (row for each in together.values() for row in each.rows or ())
     held = foreign_usage.devices(machine, rows) if machine else None
     return frozenset(together), 0 if held is None else held.milli or devices.WHOLE_GPU_MILLI
@@ -185,10 +189,10 @@ def _has_left(ctx: Context, running: ObservedGang) -> bool:
 
 def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
     """Have a gang count for its tenant's quota, and its end for kept nodes, until a node publishes its devices again."""
-    running = ctx.view.allocated(gang.workload, ctx.compiled)
+    running = running_parts.allocated(ctx.view, gang.workload, ctx.compiled)
     if running is not None and running.gang is not None:
         machine, pods = ctx.machine, [member.pod for member in running.members]
-        own = (claim for pod in pods for claim in ctx.view.claims_of(pod).values())
+        own = (claim for pod in pods for claim in held_devices.claims_of(ctx.known, pod).values())
         held_as = foreign_usage.holders(pods, own)
         if machine.hidden.get(gang.key) != running.gang or machine.hidden_as[gang.key][0] != held_as:
             yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running)))

@@ -71,7 +71,7 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
             return
     if gap.reserves and gap.expired:
         planned = _planned_part(gang)
-        part = ctx.view.remaining(planned, ctx.compiled)
+        part = running_parts.remaining(ctx.view, planned, ctx.compiled)
         bound = any(member.pod.node and not member.pod.gone for member in planned.members)
         if not (bound or (part and unbound_pods.ungated(gang))):  # the claims of ungated pods stay allocated
             yield from _give_back(ctx, gang)
@@ -141,7 +141,11 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
         yield from _give_back(ctx, gang)
         return True
     yield WakeAt(gang, now + patience.BEHIND_S)  # to report what the rest waits for
-    return (yield from transitions.hold_only(ctx, gang, ctx.view.remaining(_planned_part(gang), ctx.compiled), now))
+    return (
+        yield from transitions.hold_only(
+            ctx, gang, running_parts.remaining(ctx.view, _planned_part(gang), ctx.compiled), now
+        )
+    )
 
 
 def _give_up_unbound(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[bool]:
@@ -175,7 +179,7 @@ def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     until = max(gang.recovery.start_unplaced(now) + reserved_s, gang.recovery.grace_until + patience.BEHIND_S)
     if now < until:
         yield WakeAt(gang, until)
-    elif (part := ctx.view.remaining(_planned_part(gang), ctx.compiled)) is None:
+    elif (part := running_parts.remaining(ctx.view, _planned_part(gang), ctx.compiled)) is None:
         yield from _give_back(ctx, gang)
     else:
         yield from transitions.hold_only(ctx, gang, part, now)
@@ -313,7 +317,7 @@ def _joining(ctx: Context, gang: TrackedGang, expired: bool) -> ObservedGang | N
     if workload.role_is_short and workload.gang is None:  # they would start without their segments
         return None
     held = not workload.missing and any(map(recognition.strange_gate, gang.pods))
-    part = ctx.view.present(workload, ctx.compiled) if expired or held else None
+    part = running_parts.present(ctx.view, workload, ctx.compiled) if expired or held else None
     return part if part and any(member.pod.uid not in planned for member in part.members) else None
 
 
@@ -321,7 +325,7 @@ def _with_substitutes(ctx: Context, gang: TrackedGang, lost: int) -> ObservedGan
     """Return what runs of a Job with pods that fit in place of lost ones; None unless it then has its minimum."""
     if not (lost and gang.placement and _has_substitutes(gang)):
         return None
-    if (present := ctx.view.present(gang.workload, ctx.compiled)) is None:
+    if (present := running_parts.present(ctx.view, gang.workload, ctx.compiled)) is None:
         return None
     had = set(gang.ranked)
     beyond = [member.pod.uid for member in present.members if member.pod.uid not in had][lost:]

@@ -9,7 +9,7 @@ from scheduler.lifecycle.actions import Decide, EvictGang, EvictPods, IndexPlan,
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import node_demand, plan_members, refused_nodes
+from scheduler.lifecycle.views import held_devices, node_demand, plan_members, refused_nodes, write_checks
 from scheduler.model import names, reasons
 from scheduler.workloads import interfaces, plans, replacements
 
@@ -107,8 +107,8 @@ def _start(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     same = gang.workload.gang == gang.placement.gang
     if deferred := gang.plan is None and _is_start_deferred(ctx, gang):
         yield Requeue(gang)
-    if same and gang.workload.complete and not deferred and ctx.view.writable(gang, ctx.compiled):
-        if ctx.view.outdated(gang, ctx.compiled):
+    if same and gang.workload.complete and not deferred and write_checks.writable(ctx.view, gang, ctx.compiled):
+        if write_checks.outdated(ctx.view, gang, ctx.compiled):
             gang.waits()
             yield Decide(events.BindFailed(gang.key, "a pod was planned on which its places depend"))
             yield Requeue(gang)
@@ -201,7 +201,7 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
         return  # they are evicted with their whole gang
     lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
     alive = (pod for pod in gang.pods if not (pod.gone or pod.deleting))
-    if gone := [pod for pod in alive if pod.uid in lost or ctx.view.unplugged(pod, ctx.compiled)]:
+    if gone := [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.known, pod, ctx.compiled)]:
         yield EvictPods(gang, gone, effects.Eviction.NODE_REMOVED)
 
 

@@ -10,7 +10,7 @@ from scheduler.lifecycle.actions import Decide, Do, IndexPlan, Postpone, Requeue
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import plan_builder
+from scheduler.lifecycle.views import plan_builder, write_checks
 from scheduler.objects import pods
 from scheduler.workloads import plans
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -90,7 +90,7 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
     before = gang.plan
-    if changed := ctx.view.unwritten(plan, before):
+    if changed := write_checks.unwritten(plan, before):
         gang.writes(plan)
     else:
         gang.keeps(plan)

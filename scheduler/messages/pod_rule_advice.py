@@ -55,7 +55,7 @@ def _of_rollout(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
 def _of_self_affinity(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
     """Yield how standalone pods with an affinity to each other get capacity together."""
     if any(not t.apart and t.pods.selects(pod.namespace, pod.labels, {}) for pod in members for t in pod.affinity):
-        others = inter_pod_affinity.drawn_to(members[0], known)
+        others = inter_pod_affinity.targets(members[0], known)
         terminating = bool(others) and all(other.deleting for other in others)
         yield Cause("AffinityToTerminating", Source.POD_AFFINITY) if terminating else Cause("PlacedOneByOne")
 

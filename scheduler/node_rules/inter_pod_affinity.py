@@ -167,12 +167,12 @@ def keeping_off(
             yield other
 
 
-def is_drawn(pod: pods.Pod, known: world.World) -> bool:
+def has_targets(pod: pods.Pod, known: world.World) -> bool:
     """Return whether pods of other gangs run beside which a pod may run."""
-    return bool(drawn_to(pod, known))
+    return bool(targets(pod, known))
 
 
-def drawn_to(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
+def targets(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs beside which a pod may run."""
     return _selected_pods(_required_affinity(pod), known.gang_of(pod), known) if pod.drawn else []
 
@@ -192,7 +192,7 @@ def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
     return replace(pod, nodes=framework.requiring(pod.nodes, _near(pod, known)))
 
 
-def undrawn(gang: gangs.Gang) -> gangs.Gang:
+def without_affinity(gang: gangs.Gang) -> gangs.Gang:
     """Return a gang as it would be if none of the pods ran beside which its own have to run."""
 
     def free(nodes: node_admission.Admission) -> node_admission.Admission:

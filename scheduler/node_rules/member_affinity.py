@@ -107,7 +107,7 @@ def companions(
             for term in pod.affinity
             if not (term.apart or any(each.is_subgroup_term(term) for each in operators.registry().all))
         ]
-        if not terms or inter_pod_affinity.is_drawn(pod, known):
+        if not terms or inter_pod_affinity.has_targets(pod, known):
             continue
         near = {
             name: {inter_pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()

@@ -10,7 +10,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import pending_followers
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import scheduler_signs
+from scheduler.lifecycle.views import held_devices, scheduler_signs
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
@@ -78,4 +78,6 @@ def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
 def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: observed_gangs.Member) -> bool:
     """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
     withdrawn = member.pod.node in ctx.compiled.withdrawn
-    return withdrawn or bool(ctx.view.hidden(dataclasses.replace(workload, members=(member,)), ctx.compiled))
+    return withdrawn or bool(
+        held_devices.hidden(ctx.known, dataclasses.replace(workload, members=(member,)), ctx.compiled)
+    )

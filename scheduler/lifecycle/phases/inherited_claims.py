@@ -157,7 +157,9 @@ class ClaimInheritance:
     def _role(self, claim: claims.Claim, pod: pods.Pod) -> gangs.Role | None:
         """Return what a claim asks for; None where that can't be read now, so that no adoption could count it either."""
         try:
-            request = pod_requests.of(pod, {claim.name: claim.spec}, self.ctx.view.classes(), self.ctx.known.live)
+            request = pod_requests.of(
+                pod, {claim.name: claim.spec}, self.ctx.known.device_classes(), self.ctx.known.live
+            )
         except ValueError:
             return None
         return gangs.Role(_name(claim), 1, request)

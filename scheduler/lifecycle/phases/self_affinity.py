@@ -66,7 +66,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if refusal is not None and refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         return
     stays = gang.stays(gang.uids)
-    if machine.fits_without(inter_pod_affinity.undrawn(asked), stays, [other.key for other in tying]):
+    if machine.fits_without(inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]):
         for other in tying:
             yield actions.request_eviction(other, effects.Eviction.MEMBER_LOST)
 
@@ -75,7 +75,7 @@ def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGa
     """Return who ties the new pods of a gang: itself or its followers. Nobody does unless all of these can move."""
     known, members = ctx.known, (member.pod for member in gang.workload.members)
     new = [pod for pod in members if pod.drawn and not (pod.place or pod.gone or pod.evicted)]
-    if not new or any(inter_pod_affinity.is_drawn(pod, known) for pod in new):
+    if not new or any(inter_pod_affinity.has_targets(pod, known) for pod in new):
         return []
 
     def ties(other: pods.Pod) -> bool:
@@ -124,7 +124,7 @@ def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedG
     if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return None
     pod = workload.members[0].pod
-    if not pod.drawn or known.node_of(pod) or inter_pod_affinity.is_drawn(pod, known):
+    if not pod.drawn or known.node_of(pod) or inter_pod_affinity.has_targets(pod, known):
         return None
     left_s = ctx.seconds_until(pod.created, patience.NODE_S)
     if left_s <= 0 or not inter_pod_affinity.beside(pod, pod, known):
@@ -132,7 +132,7 @@ def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedG
     peers = itertools.islice(_with_volumes(ctx, pod), MOST_PEERS)
     with known.unchanged():
         reach = peer_volumes.reached(
-            pod, (each for each in peers if not inter_pod_affinity.is_drawn(each, known)), known
+            pod, (each for each in peers if not inter_pod_affinity.has_targets(each, known)), known
         )
     if reach is None:
         return None
@@ -180,7 +180,7 @@ def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
 def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the ties and the peers of a pod that is the first with an affinity to its kind."""
     known, tree = ctx.known, ctx.compiled.topology.tree
-    if not pod.drawn or not inter_pod_affinity.beside(pod, pod, known) or inter_pod_affinity.is_drawn(pod, known):
+    if not pod.drawn or not inter_pod_affinity.beside(pod, pod, known) or inter_pod_affinity.has_targets(pod, known):
         return None
     asked = (
         assigned_domains.level_of(term.topology, ctx.compiled.spellings) for term in pod.affinity if not term.apart
@@ -265,7 +265,7 @@ def _roomiest(
     def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return machine.asked(inter_pod_affinity.undrawn(tie.applied(replace(gang, roles=roles))))
+        return machine.asked(inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles))))
 
     def fit(some: list[requests.PodRequest], tie: Tie) -> bool:
         return engine.fits(room, beside(some, tie), machine.scoring, machine.tiers)

@@ -127,7 +127,7 @@ def hold_in_place_if_restart_is_futile(
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
     anew = _made_anew(workload, asked, ctx.known)
-    if anew is None or ctx.machine.fits_without(inter_pod_affinity.undrawn(anew), (), (gang.key,)):
+    if anew is None or ctx.machine.fits_without(inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
         return None
     return Verdict(replace(workload, gang=replace(asked, anchored=True)))
 

@@ -7,6 +7,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import gang_ends, running_gangs, unplaced_members
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import write_checks
 
 
 def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -35,7 +36,7 @@ def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     ctx.registry.short.discard(gang.key)
     if ctx.machine.held[gang.key].gang != gang.workload.gang:
         yield from _exchange_reservation(ctx, gang, now)
-    elif obstacle := ctx.view.obstacle(gang, ctx.compiled):
+    elif obstacle := write_checks.obstacle(ctx.view, gang, ctx.compiled):
         yield from gang_ends.report_reserved(ctx, gang, obstacle, now)
     elif unplaced_members.is_in_the_way(ctx, gang):
         yield from transitions.place_again(ctx, gang, now)

@@ -1,45 +1,30 @@
-"""What the mirror shows of one gang: its workload, and which devices its pods have already."""
+"""Derives the gangs of an identity from the mirror: their pods, what these ask for, and the rules between them."""
 
 import contextlib
 import functools
-import math
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.claims import device_catalog, needs, pod_requests
-from scheduler.cluster import (
-    fleet,
-    foreign_usage,
-    mirrored_objects,
-    ownership,
-    shared_claims,
-    unpinned_pods,
-    world,
-)
-from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import running_parts
+from scheduler.cluster import fleet, mirrored_objects, ownership, shared_claims, unpinned_pods, world
 from scheduler.model import annotations, gangs, names, node_admission, requests
 from scheduler.node_rules import (
     device_ownership,
     dynamic_resources,
     framework,
-    label_rules,
     node_name,
     registry,
     shared_devices,
 )
-from scheduler.objects import claims, device_classes, pods, tenants
+from scheduler.objects import claims, pods, tenants
 from scheduler.placement import engine
-from scheduler.snapshot import admissions, snapshots
 from scheduler.workloads import (
     derivations,
     identities,
-    model_gangs,
     observed_gangs,
     operators,
     outlines,
-    plans,
     ranks,
     recognition,
     roles,
@@ -78,7 +63,7 @@ class GangView:
             return
         if shared_claims.all_served(members, self.known):
             return
-        asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self._asked, self.wanted))
+        asked, wanted = (functools.partial(ask, compiled=compiled) for ask in (self.submitted, self.wanted))
         hopeless = functools.partial(_is_hopeless, compiled=compiled)
         cache = self.known.gangs.derived
         for workload in derivations.recognize(cache, identity, members, self.objects, asked, wanted, hopeless):
@@ -109,14 +94,14 @@ class GangView:
         """Say why a pod of the PodGroup of a pod can't be planned; "" where all can."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
         members = self.known.gangs.members(identity.key) if identity is not None else []
-        asked = functools.partial(self._asked, compiled=compiled)
+        asked = functools.partial(self.submitted, compiled=compiled)
         own = (other for other in members if other.group == pod.group and not other.gone)
         return next(filter(None, (roles.problem(other, asked) for other in own)), "")
 
     def _is_plannable(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
         """Return whether what a pod asks for is there and can be read, and no other controller holds the pod back."""
         try:
-            self._asked(pod, compiled)
+            self.submitted(pod, compiled)
         except ValueError:
             return False
         return not recognition.foreign_gate(pod)
@@ -239,7 +224,7 @@ class GangView:
 
     def _empty_classes(self, pod: pods.Pod, problem: str) -> list[str]:
         """Return the classes of the request that a problem names, if all of them exist and have no device."""
-        classes, catalog = self.classes(), self.known.live.catalog()
+        classes, catalog = self.known.device_classes(), self.known.live.catalog()
         with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
             specs = pod_requests.asked(pod, self.known.store["claims"], self.known.store["templates"])
             asked = (
@@ -268,7 +253,7 @@ class GangView:
             return None
         return replace(self.wanted(pod, compiled), nodes=node_admission.EVERYWHERE, caps=(), resources=())
 
-    def _asked(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
+    def submitted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
         """Return what a pod asks for, once there are claims to write it into.
 
         Raises
@@ -292,107 +277,12 @@ class GangView:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
         return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
 
-    def grants(
-        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
-    ) -> tuple[snapshots.Grant, ...] | None:
-        """Return what the gang's pods hold, by rank; None unless every one of them has all its claims allocated."""
-        if workload.gang is None or len(workload.members) < workload.gang.minimum:
-            return None
-        asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
-        grants = []
-        for member in workload.members:
-            grant = self._held(member.pod, asked[member.rank], compiled)
-            if grant is None:
-                return None
-            grants.append(grant)
-        return tuple(grants)
-
-    def unplugged(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
-        """Return whether a pod has lost its node: that left the cluster, or closed without devices before the pod was bound.
-
-        A closed node may open again: a pod that nobody would make anew waits for that.
-        """
-        place = pod.place
-        if not place or self.known.live.node(place) is None:
-            return bool(place) and place not in compiled.topology.row
-        replaceable = not pod.node and bool(pod.owner.uid)
-        return replaceable and compiled.closes(place, pod.nodes) and self._unpublished(pod, compiled)
-
-    def hidden(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
-        """Return a node, still there, that does not publish the devices with which a pod runs or was released, "" for none."""
-        there = (member.pod for member in workload.members if self.known.live.node(member.pod.place))
-        held = (pod for pod in there if not (pod.finished or self.unplugged(pod, compiled)))
-        return next((pod.place for pod in held if self._unpublished(pod, compiled)), "")
-
-    def _unpublished(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
-        """Return whether a pod has devices that its node does not publish now."""
-        plans = self.known.live.options.plans
-        held = [row for claim in self.claims_of(pod).values() for row in claim.rows or () if plans(row)]
-        machine = self.known.live.machine(pod.place) if pod.place in compiled.topology.row else None
-        return bool(held) and (machine is None or foreign_usage.devices(machine, held) is None)
-
-    def remaining(
-        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
-    ) -> observed_gangs.ObservedGang | None:
-        """Return what runs of a gang, without the pods that have no devices, its ranks closed up; None if no pod runs."""
-
-        def holds(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
-            return self._held(member.pod, asked or requests.PodRequest(), compiled) is not None
-
-        return self._part(workload, holds, compiled)
-
-    def allocated(
-        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
-    ) -> observed_gangs.ObservedGang | None:
-        """Return what runs of a gang, also on devices that are not published now; None if no pod runs."""
-
-        def holds(member: observed_gangs.Member, _: requests.PodRequest | None) -> bool:
-            return any(claim.rows for claim in self.claims_of(member.pod).values())
-
-        return self._part(workload, holds, compiled)
-
-    def present(
-        self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
-    ) -> observed_gangs.ObservedGang | None:
-        """Return what is there of a gang that runs, with the pods that have no devices yet; None if no pod runs.
-
-        Pods that need no devices are no part of it, as in a whole gang.
-        """
-
-        def there(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
-            pod = member.pod
-            claimed = all(self.known.claim(pod.namespace, ref.claim) for ref in pod.claims)
-            if not claimed or pod.deleting or pod.gone or recognition.foreign_gate(pod):
-                return False
-            return roles.has_devices(asked or self._asked(pod, compiled))
-
-        part = self._part(workload, there, compiled)
-        if part is None or part.gang is None or not operators.of(workload.identity).is_group:
-            return part
-        least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
-        return part if part.gang.size >= least else None  # kube-scheduler would bind none of them, or they wait in vain
-
-    def _part(
-        self, workload: observed_gangs.ObservedGang, holds: running_parts.Holds, compiled: fleet.Compiled
-    ) -> observed_gangs.ObservedGang | None:
-        try:
-            part = running_parts.of(
-                workload, holds, lambda member: self.wanted(member.pod, compiled), self._tenant(workload)
-            )
-            if part is None or part.gang is None or workload.gang is not None:
-                return part
-            members = self.known.gangs.members(identities.base(workload.identity).key)
-            owner = self._owner(workload.identity)
-            return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, self.objects))
-        except (outlines.NotYet, ValueError):
-            return None
-
-    def _tenant(self, workload: observed_gangs.ObservedGang) -> str:
+    def tenant(self, workload: observed_gangs.ObservedGang) -> str:
         """Return whose a gang is that can't be read now."""
         identity = workload.identity
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
         above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
-        owner = outlines.labels(self._owner(identity)).get(names.TENANT)
+        owner = outlines.labels(self.owner(identity)).get(names.TENANT)
         owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.objects)
         return tenants.of(identity.namespace, above, named, owner)
 
@@ -402,101 +292,12 @@ class GangView:
         if identity is not None:
             with contextlib.suppress(ValueError):  # its gang is refused for that
                 alone = (observed_gangs.Member(0, "", 0, pod),)
-                return self._tenant(observed_gangs.ObservedGang(identity, pods.Owner(), None, alone))
+                return self.tenant(observed_gangs.ObservedGang(identity, pods.Owner(), None, alone))
         return self.known.tenant(pod.namespace, pod.labels.get(names.TENANT, ""))
 
-    def _owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
+    def owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the object that describes a gang; empty where there is none."""
         return operators.of(identity).described(identity, self.objects)
-
-    def standing(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
-        """Return the plan that a gang's allocated claims amount to."""
-        planned = []
-        for member in workload.members:
-            own = self.claims_of(member.pod).values()
-            had = tuple(
-                plans.PlannedClaim(claim.name, claim.uid, claim.rows) for claim in own if claim.rows is not None
-            )
-            node = member.pod.node or next((claim.node for claim in own if claim.node), "")
-            planned.append(
-                plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had)
-            )
-        return plans.Plan(workload.identity, tuple(planned), 0)
-
-    def writable(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None) -> bool:
-        """Return whether all pods can still be placed."""
-        return bool(gang.workload.members) and not self.obstacle(gang, compiled)
-
-    def outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
-        """Return whether the places of a gang were chosen before another pod was planned that they depend on.
-
-        So they were on a node that has just come, of which the gang does not know yet what other drivers publish there,
-        or that its volumes count for a limit.
-        """
-        with self.known.unchanged():
-            return self._outdated(gang, compiled)
-
-    def _outdated(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
-        if gang.plan is not None or gang.placement is None:
-            return False
-        if label_rules.is_outdated(gang.workload, self.known, compiled):
-            return True
-        able: dict[node_admission.Admission, admissions.Mask] = {}
-        for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
-            identity = self.known.gangs.gang_of((member.pod.namespace, member.pod.name))
-            index = self.known.gangs
-            if identity is None or identity.key not in index.subscriptions:
-                return False
-            try:
-                asked = self._asked(member.pod, compiled)
-            except ValueError:
-                return True
-            uncounted = dict(asked.resources).keys() - dict(grant.resources).keys()
-            if identity.key in index.dirty and any(name.startswith(requests.VOLUMES) for name in uncounted):
-                return True
-            choices = [choice.nodes for choice in (asked, *asked.alternatives)]
-            able |= {
-                nodes: admissions.admitted(compiled.topology, nodes).both for nodes in choices if nodes not in able
-            }
-            if not any(able[nodes][grant.node] for nodes in choices):
-                return True
-        return False
-
-    def obstacle(self, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None) -> str:
-        """Return why the devices of a gang can't be written yet: a pod is about to go, or runs by another plan.
-
-        Without a fleet, no pod counts as made with the node that was chosen for it.
-        """
-        had = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
-        grants = gang.placement.grants if gang.placement else ()
-        nodes = [compiled.topology.nodes[grant.node].name for grant in grants] if compiled else []
-        had |= {
-            member.pod.uid
-            for member, node in zip(gang.workload.members, nodes, strict=False)
-            if member.pod.place == node and node_name.is_fixed(member.pod, self.known)
-        }
-        for pod in (member.pod for member in gang.workload.members):
-            if pod.deleting or pod.evicted:
-                return f"pod {pod.name} is being deleted"
-            if pod.node and pod.uid not in had:
-                return f"pod {pod.name} runs on {pod.node} without devices of this gang; delete it"
-            if compiled is not None and pod.uid not in had and self.unplugged(pod, compiled):
-                return f"pod {pod.name} was released for {pod.place}, where it can't start any more; delete it"
-        return ""
-
-    def unwritten(self, plan: plans.Plan, before: plans.Plan | None) -> bool:
-        """Return whether a plan has other pods than the one before."""
-        return before is None or {pod.uid for pod in plan.pods} != {pod.uid for pod in before.pods}
-
-    def classes(self) -> dict[str, device_classes.DeviceClass]:
-        """Return the device classes by name."""
-        return self.known.device_classes()
-
-    def claims_of(self, pod: pods.Pod) -> dict[str, claims.Claim]:
-        """Return the claims of a pod that exist, by their own names; without those that it only borrows."""
-        lent = shared_claims.borrowed(pod, self.known)
-        named = ((ref.claim, self.known.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
-        return {name: claim for name, claim in named if claim is not None and name not in lent}
 
     def unmade_claims(self, workload: observed_gangs.ObservedGang) -> Iterator[claims.Spec]:
         """Yield what the claims ask for that the claim controller has still to make for the pods of a gang."""
@@ -505,27 +306,6 @@ class GangView:
             for ref in pod.claims:
                 if (pod.namespace, ref.template) in templates and self.known.claim(pod.namespace, ref.claim) is None:
                     yield templates[pod.namespace, ref.template]
-
-    def _held(self, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled) -> snapshots.Grant | None:
-        """Return what a pod holds, None unless all its claims are allocated on one node of the fleet."""
-        if shared_claims.holder(pod, self.known) is not None:
-            return None  # what it uses is counted with the other pod
-        own = self.claims_of(pod)
-        plans = self.known.live.options.plans
-        held_rows = (row for claim in own.values() for row in claim.rows or () if plans(row))
-        pools = foreign_usage.by_pool(held_rows)
-        planned = (self.known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, self.known))
-        allocated = all(claim is not None and claim.rows is not None for claim in planned)
-        node = pod.node or next(iter(pools), "")
-        row, machine = compiled.topology.row.get(node), self.known.live.machine(node)
-        if not allocated or row is None or machine is None or not pools:
-            return None
-        held = foreign_usage.devices(machine, pools.get(node, ()))
-        if held is None:
-            return None
-        return replace(
-            held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources, pods=1
-        )
 
     @property
     def objects(self) -> outlines.Objects:

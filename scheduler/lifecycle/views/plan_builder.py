@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler.claims import device_assignment, pod_requests
 from scheduler.cluster import fleet, shared_claims, taken_accelerators
 from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views import gang_views
+from scheduler.lifecycle.views import gang_views, held_devices
 from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
@@ -86,14 +86,14 @@ def _assigned(
     machine = view.known.live.machine(node)
     if machine is None:
         raise Unplannable(f"pod {pod.key}: node {node} has left the fleet")
-    own, mirror = view.claims_of(pod), view.known.store
+    own, mirror = held_devices.claims_of(view.known, pod), view.known.store
     try:
         specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])
         for name in shared_claims.borrowed(pod, view.known):
             del specs[name]
         ids = tuple(str(uuid.uuid4()) for _ in range(device_assignment.most_shares(specs, grant)))
         granted = device_assignment.Granted(grant, ids, held)
-        rows = device_assignment.assign(specs, view.classes(), view.known.live.catalog(), machine, granted)
+        rows = device_assignment.assign(specs, view.known.device_classes(), view.known.live.catalog(), machine, granted)
     except ValueError as error:
         raise Unplannable(f"pod {pod.key} on node {node}: {error}") from error
     return tuple(plans.PlannedClaim(name, own[name].uid, given) for name, given in rows.items() if name in own)

@@ -3,14 +3,75 @@
 A leader takes it over so that its devices are the gang's and not foreign, and gives the devices of a missing pod back by it.
 """
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from scheduler.cluster import fleet
+from scheduler.lifecycle.views import gang_views, held_devices
 from scheduler.model import annotations, gangs, requests
-from scheduler.workloads import identities, observed_gangs
+from scheduler.workloads import identities, model_gangs, observed_gangs, operators, outlines, recognition, roles
 
 Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
 """Whether a pod has all its devices; by what it asks for itself if the gang does not say."""
+
+
+def remaining(
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    """Return what runs of a gang, without the pods that have no devices, its ranks closed up; None if no pod runs."""
+
+    def holds(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
+        return held_devices.grant_of(view.known, member.pod, asked or requests.PodRequest(), compiled) is not None
+
+    return _part(view, workload, holds, compiled)
+
+
+def allocated(
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    """Return what runs of a gang, also on devices that are not published now; None if no pod runs."""
+
+    def holds(member: observed_gangs.Member, _: requests.PodRequest | None) -> bool:
+        return any(claim.rows for claim in held_devices.claims_of(view.known, member.pod).values())
+
+    return _part(view, workload, holds, compiled)
+
+
+def present(
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    """Return what is there of a gang that runs, with the pods that have no devices yet; None if no pod runs.
+
+    Pods that need no devices are no part of it, as in a whole gang.
+    """
+
+    def there(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
+        pod = member.pod
+        claimed = all(view.known.claim(pod.namespace, ref.claim) for ref in pod.claims)
+        if not claimed or pod.deleting or pod.gone or recognition.foreign_gate(pod):
+            return False
+        return roles.has_devices(asked or view.submitted(pod, compiled))
+
+    part = _part(view, workload, there, compiled)
+    if part is None or part.gang is None or not operators.of(workload.identity).is_group:
+        return part
+    least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
+    return part if part.gang.size >= least else None  # kube-scheduler would bind none of them, or they wait in vain
+
+
+def _part(
+    view: gang_views.GangView, workload: observed_gangs.ObservedGang, holds: Holds, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang | None:
+    try:
+        part = of(workload, holds, lambda member: view.wanted(member.pod, compiled), view.tenant(workload))
+        if part is None or part.gang is None or workload.gang is not None:
+            return part
+        members = view.known.gangs.members(identities.base(workload.identity).key)
+        owner = view.owner(workload.identity)
+        return replace(part, gang=model_gangs.with_standing(part.gang, owner, members, view.objects))
+    except (outlines.NotYet, ValueError):
+        return None
 
 
 def of(

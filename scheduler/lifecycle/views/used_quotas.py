@@ -34,7 +34,7 @@ def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -
     quotas = _of_namespace(view.known, workload)
     if workload.missing and workload.members:
         return for_pod(quotas, workload.members[0].pod)
-    return for_claims(quotas, view.unmade_claims(workload), view.classes())
+    return for_claims(quotas, view.unmade_claims(workload), view.known.device_classes())
 
 
 def allowed_part(
@@ -67,7 +67,7 @@ def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, 
     """Return whether the pods of a gang, or the claims that were made for them, take some of a quota's resource."""
     living = [member.pod for member in workload.members if not member.pod.gone]
     made = (view.known.claim(pod.namespace, ref.claim) for pod in living for ref in pod.claims if ref.template)
-    claimed = (_claimed(claim.spec, view.classes()) for claim in made if claim is not None)
+    claimed = (_claimed(claim.spec, view.known.device_classes()) for claim in made if claim is not None)
     return any(taken.get(resource) for taken in (*map(_asked, living), *claimed))
 
 
@@ -201,7 +201,7 @@ def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fr
     for ref in _unshared(view, pod):
         made = view.known.claim(pod.namespace, ref.claim) if ref.template else None
         spec = made.spec if made else templates.get((pod.namespace, ref.template))
-        for resource, amount in (_claimed(spec, view.classes()) if spec else {}).items():
+        for resource, amount in (_claimed(spec, view.known.device_classes()) if spec else {}).items():
             taken[resource] = taken.get(resource, Fraction(0)) + amount
     return taken
 

@@ -1,0 +1,94 @@
+"""Which devices the pods of a gang have already, by their allocated claims."""
+
+from dataclasses import replace
+
+from scheduler.cluster import fleet, foreign_usage, ownership, shared_claims, world
+from scheduler.model import requests
+from scheduler.objects import claims, pods
+from scheduler.snapshot import snapshots
+from scheduler.workloads import observed_gangs, plans
+
+
+def claims_of(known: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
+    """Return the claims of a pod that exist, by their own names; without those that it only borrows."""
+    lent = shared_claims.borrowed(pod, known)
+    named = ((ref.claim, known.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
+    return {name: claim for name, claim in named if claim is not None and name not in lent}
+
+
+def grants(
+    known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
+) -> tuple[snapshots.Grant, ...] | None:
+    """Return what the gang's pods hold, by rank; None unless every one of them has all its claims allocated."""
+    if workload.gang is None or len(workload.members) < workload.gang.minimum:
+        return None
+    asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
+    grants = []
+    for member in workload.members:
+        grant = grant_of(known, member.pod, asked[member.rank], compiled)
+        if grant is None:
+            return None
+        grants.append(grant)
+    return tuple(grants)
+
+
+def grant_of(
+    known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
+) -> snapshots.Grant | None:
+    """Return what a pod holds, None unless all its claims are allocated on one node of the fleet."""
+    if shared_claims.holder(pod, known) is not None:
+        return None  # what it uses is counted with the other pod
+    own = claims_of(known, pod)
+    plans = known.live.options.plans
+    held_rows = (row for claim in own.values() for row in claim.rows or () if plans(row))
+    pools = foreign_usage.by_pool(held_rows)
+    planned = (known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known))
+    allocated = all(claim is not None and claim.rows is not None for claim in planned)
+    node = pod.node or next(iter(pools), "")
+    row, machine = compiled.topology.row.get(node), known.live.machine(node)
+    if not allocated or row is None or machine is None or not pools:
+        return None
+    held = foreign_usage.devices(machine, pools.get(node, ()))
+    if held is None:
+        return None
+    return replace(
+        held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources, pods=1
+    )
+
+
+def standing(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
+    """Return the plan that a gang's allocated claims amount to."""
+    planned = []
+    for member in workload.members:
+        own = claims_of(known, member.pod).values()
+        had = tuple(plans.PlannedClaim(claim.name, claim.uid, claim.rows) for claim in own if claim.rows is not None)
+        node = member.pod.node or next((claim.node for claim in own if claim.node), "")
+        planned.append(plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had))
+    return plans.Plan(workload.identity, tuple(planned), 0)
+
+
+def unplugged(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+    """Return whether a pod has lost its node: that left the cluster, or closed without devices before the pod was bound.
+
+    A closed node may open again: a pod that nobody would make anew waits for that.
+    """
+    place = pod.place
+    if not place or known.live.node(place) is None:
+        return bool(place) and place not in compiled.topology.row
+    replaceable = not pod.node and bool(pod.owner.uid)
+    return replaceable and compiled.closes(place, pod.nodes) and _unpublished(known, pod, compiled)
+
+
+def hidden(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
+    """Return a node, still there, that does not publish the devices with which a pod runs or was released, "" for none."""
+    there = (member.pod for member in workload.members if known.live.node(member.pod.place))
+    held = (pod for pod in there if not (pod.finished or unplugged(known, pod, compiled)))
+    return next((pod.place for pod in held if _unpublished(known, pod, compiled)), "")
+
+
+def _unpublished(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
+    """Return whether a pod has devices that its node does not publish now."""
+    plans = known.live.options.plans
+    held = [row for claim in claims_of(known, pod).values() for row in claim.rows or () if plans(row)]
+    machine = known.live.machine(pod.place) if pod.place in compiled.topology.row else None
+    return bool(held) and (machine is None or foreign_usage.devices(machine, held) is None)

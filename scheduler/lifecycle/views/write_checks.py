@@ -1,0 +1,79 @@
+"""Whether the placement that the machine chose for a gang can still be written."""
+
+from scheduler.cluster import fleet
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views import gang_views, held_devices
+from scheduler.model import node_admission, requests
+from scheduler.node_rules import label_rules, node_name
+from scheduler.snapshot import admissions
+from scheduler.workloads import plans
+
+
+def writable(
+    view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None
+) -> bool:
+    """Return whether all pods can still be placed."""
+    return bool(gang.workload.members) and not obstacle(view, gang, compiled)
+
+
+def obstacle(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None) -> str:
+    """Return why the devices of a gang can't be written yet: a pod is about to go, or runs by another plan.
+
+    Without a fleet, no pod counts as made with the node that was chosen for it.
+    """
+    had = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
+    grants = gang.placement.grants if gang.placement else ()
+    nodes = [compiled.topology.nodes[grant.node].name for grant in grants] if compiled else []
+    had |= {
+        member.pod.uid
+        for member, node in zip(gang.workload.members, nodes, strict=False)
+        if member.pod.place == node and node_name.is_fixed(member.pod, view.known)
+    }
+    for pod in (member.pod for member in gang.workload.members):
+        if pod.deleting or pod.evicted:
+            return f"pod {pod.name} is being deleted"
+        if pod.node and pod.uid not in had:
+            return f"pod {pod.name} runs on {pod.node} without devices of this gang; delete it"
+        if compiled is not None and pod.uid not in had and held_devices.unplugged(view.known, pod, compiled):
+            return f"pod {pod.name} was released for {pod.place}, where it can't start any more; delete it"
+    return ""
+
+
+def outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
+    """Return whether the places of a gang were chosen before another pod was planned that they depend on.
+
+    So they were on a node that has just come, of which the gang does not know yet what other drivers publish there,
+    or that its volumes count for a limit.
+    """
+    with view.known.unchanged():
+        return _outdated(view, gang, compiled)
+
+
+def _outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
+    if gang.plan is not None or gang.placement is None:
+        return False
+    if label_rules.is_outdated(gang.workload, view.known, compiled):
+        return True
+    able: dict[node_admission.Admission, admissions.Mask] = {}
+    for member, grant in zip(gang.workload.members, gang.placement.grants, strict=False):
+        identity = view.known.gangs.gang_of((member.pod.namespace, member.pod.name))
+        index = view.known.gangs
+        if identity is None or identity.key not in index.subscriptions:
+            return False
+        try:
+            asked = view.submitted(member.pod, compiled)
+        except ValueError:
+            return True
+        uncounted = dict(asked.resources).keys() - dict(grant.resources).keys()
+        if identity.key in index.dirty and any(name.startswith(requests.VOLUMES) for name in uncounted):
+            return True
+        choices = [choice.nodes for choice in (asked, *asked.alternatives)]
+        able |= {nodes: admissions.admitted(compiled.topology, nodes).both for nodes in choices if nodes not in able}
+        if not any(able[nodes][grant.node] for nodes in choices):
+            return True
+    return False
+
+
+def unwritten(plan: plans.Plan, before: plans.Plan | None) -> bool:
+    """Return whether a plan has other pods than the one before."""
+    return before is None or {pod.uid for pod in plan.pods} != {pod.uid for pod in before.pods}
