@@ -24,7 +24,6 @@ from scheduler.common.apiserver import access
 
 log = structlog.get_logger()
 
-MAX_FILE = options.MAX_FILE
 STOPPING = (
     mig_instances.HardwareError,
     sockets.SocketError,

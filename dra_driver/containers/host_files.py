@@ -21,7 +21,6 @@ from dra_driver.containers import driver_libraries, function_nodes
 CONTROL_NODES = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset")
 NEEDED_NODES = ("nvidiactl", "nvidia-uvm")
 """Without these CUDA doesn't start."""
-LIBRARY_FOLDERS = driver_roots.LIBRARY_FOLDERS
 PROGRAMS = (
     "nvidia-smi",
     "nvidia-debugdump",
@@ -31,7 +30,6 @@ PROGRAMS = (
     "nvidia-imex",
     "nvidia-imex-ctl",
 )
-CLASSES, COMPANIONS = function_nodes.CLASSES, function_nodes.COMPANIONS
 HOOK_PROGRAM = "usr/bin/nvidia-cdi-hook"
 HOOK_PROGRAMS = {
     HOOK_PROGRAM: (),

@@ -6,8 +6,6 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any
 
-import structlog
-
 from dra_driver import config, ownership
 from dra_driver.claims import checkpoints, prepared_claims
 from dra_driver.devices import inventories
@@ -16,8 +14,6 @@ from dra_driver.kubelet import registration
 from dra_driver.metrics import own, scrape, server, tenants, users, work
 from dra_driver.publish import publisher
 from scheduler.common.apiserver import client
-
-log = structlog.get_logger()
 
 
 class Service:

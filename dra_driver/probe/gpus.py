@@ -45,7 +45,6 @@ UNKNOWN_END = 255
 NO_ADDRESS = "0000:00:00.0"
 """The PCI address in an answer that was not filled in."""
 ADDRESSING = {0: "None", 1: "HMM", 2: "ATS"}
-FABRIC_COMPLETED = fabrics.COMPLETED
 
 
 @dataclass(slots=True)

@@ -10,7 +10,6 @@ from dra_driver.probe import nvml, pci, probes, roots, sysfs
 from scheduler.model import devices
 
 LIBRARY = driver_roots.NVML
-gpus = sysfs.gpus
 
 REPAIR = "install or repair its driver, or name the library with --library"
 """What to do where there is a GPU, and NVML can't be used."""

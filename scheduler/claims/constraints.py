@@ -15,8 +15,6 @@ from scheduler.model import reasons, requests
 from scheduler.model.devices import WHOLE_GPU_MILLI
 from scheduler.objects import claims, device_classes, node_devices, resource_slices
 
-Values = list[Any]
-
 PLANNED = {"pcieRoot": "pcie_root", "numaNode": "numa", "productName": "model", "parentUUID": "gpu"}
 """Published attributes with the names that `requests.DEVICE_ATTRIBUTES` has for them."""
 
@@ -41,16 +39,6 @@ class Narrowing:
     def distinct(self) -> bool:
         """Return whether the devices have to differ in it."""
         return bool(self.constraint.get("distinctAttribute"))
-
-
-def check(name: str, spec: claims.Spec, wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> None:
-    """Check that plans can fulfil the constraints of a claim.
-
-    Raises
-    ------
-    RequestError
-    """
-    of({name: spec}, wanted, catalog)
 
 
 def of(

@@ -103,16 +103,6 @@ def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "")
     return " and ".join(said)
 
 
-def of_spec(name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
-    """Return what a claim needs, request by request; of a prioritised list what is preferred.
-
-    Raises
-    ------
-    RequestError
-    """
-    return tuple(choices[0] for choices in choices_of(name, spec, classes, catalog))
-
-
 def choices_of(
     name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog
 ) -> tuple[tuple[Need, ...], ...]:

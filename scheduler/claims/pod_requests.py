@@ -163,18 +163,6 @@ def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
     return tuple(each for each in node_admission.tolerated_by_each(several) if each.key != names.OWNED)
 
 
-def of_claims(
-    specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
-) -> tuple[needs.Need, ...]:
-    """Return what claims need, request by request; the alternative of a prioritised list is in the request's name.
-
-    Raises
-    ------
-    RequestError
-    """
-    return choices(specs, classes, catalog)[0]
-
-
 def choices(
     specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[tuple[needs.Need, ...], ...]:

@@ -4,7 +4,7 @@ This is the authoring form. It is a networkx arborescence that people and tests 
 that ``scheduler.snapshot.trees`` compiles from it.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import networkx as nx
 
@@ -75,16 +75,6 @@ class Fabric:
     def ancestor(self, domain: str, level: str) -> str | None:
         """Return the domain of a level above (or at) `domain`, None if its branch leaves the level out."""
         return next((step for step in self.path(domain) if self.level(step) == level), None)
-
-    def common_domain(self, domains: Iterable[str]) -> str:
-        """Return the finest domain that holds all of `domains`; the root for none."""
-        paths = [self.path(domain) for domain in domains]
-        common = self.root
-        for steps in zip(*paths, strict=False):
-            if len(set(steps)) > 1:
-                break
-            common = steps[0]
-        return common
 
     def domains(self, level: str) -> list[str]:
         """Return the domains of a level, depth-first."""

@@ -322,11 +322,6 @@ def _nodes(labels: Mapping[str, str], tolerations: Iterable[JsonObject]) -> node
     return node_admission.Admission(node_selection.selector(labels), (), node_selection.tolerations(tolerations))
 
 
-def read_topology(item: JsonObject) -> tuple[str, ...]:
-    """Return the node labels of a Topology's levels, coarse to fine."""
-    return tuple(level["nodeLabel"] for level in item["spec"]["levels"])
-
-
 def _podset(item: JsonObject, assigned: JsonObject, metadata: JsonObject, where: str) -> PodSet:
     template, count = item["template"], item["count"]
     named = {**(template.get("metadata") or {}), "name": item["name"], "namespace": metadata["namespace"]}

@@ -4,8 +4,6 @@ from typing import Annotated, Literal
 
 import pydantic
 
-API_VERSION = "muster.dev/v1alpha1"
-
 PodRule = Literal[
     "opportunity-cost",
     "fgd",

@@ -9,8 +9,6 @@ from scheduler.gang import decision_machine, effects
 from scheduler.record import lines, logs
 from scheduler.snapshot import snapshots, topologies
 
-LogError = logs.LogError
-
 
 @dataclass(frozen=True, slots=True)
 class Difference:

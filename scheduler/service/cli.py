@@ -13,7 +13,6 @@ from scheduler.common.telemetry import logs
 from scheduler.installation import commands
 from scheduler.service import app, config
 
-MAX_FILE = options.MAX_FILE
 STOPPING = (bad_input.BadInput, access.KubeconfigError, errors.ApiError, TimeoutError, OSError)
 """What keeps the scheduler from working, reported in a sentence; anything else is a defect and keeps its traceback."""
 

@@ -9,8 +9,6 @@ from numpy.typing import NDArray
 from scheduler.model import devices, requests
 from scheduler.snapshot import admissions, device_groups, topologies
 
-MEDIA_BIT = devices.MEDIA_BIT
-
 ALL_GPUS = 0xFFFF_FFFF
 """For pods without GPUs every GPU suits; so does every NIC where none is closed."""
 

@@ -61,7 +61,7 @@ async def test_kube_scheduler_allocates_devices_that_suit(fleet_500: clusters.Cl
                 refused(live, known, allocated[name], passing=name in NOBODY)
             for name in PARTLY:
                 assert allocated[name].rows is None
-                (need,) = needs.of_spec(name, allocated[name].spec, known, live.catalog())
+                [[need, *_]] = needs.choices_of(name, allocated[name].spec, known, live.catalog())
                 assert need.models and all(model.startswith("A100") for model in need.models)
         finally:
             await api.delete(paths.of(RESOURCE, "deviceclasses", name=gpu_class))
@@ -145,7 +145,7 @@ def check(live: fleet.Fleet, known: dict[str, device_classes.DeviceClass], own: 
     shape = live.catalog().shape(machine)
     assert shape is not None
     assert cel.compile_expression(text).holds(shape.devices[row.device].seen), (own.name, row)
-    (need,) = needs.of_spec(own.name, own.spec, known, live.catalog())
+    [[need, *_]] = needs.choices_of(own.name, own.spec, known, live.catalog())
     gpu = machine.topology.gpus[held(machine.topology, [row]).gpus[0]]
     assert need.models is None or gpu.model.name in need.models, (own.name, row, need.models)
 
@@ -154,5 +154,5 @@ def refused(live: fleet.Fleet, known: dict[str, device_classes.DeviceClass], own
     """Check that a claim is refused: for want of devices (`passing`), or because its selector fails."""
     problem = "no device of the cluster suits" if passing else "has no attribute or capacity nothing"
     with pytest.raises(pod_requests.RequestError, match=problem) as error:
-        pod_requests.of_claims({own.name: own.spec}, known, live.catalog())
+        pod_requests.choices({own.name: own.spec}, known, live.catalog())
     assert error.value.passing is passing

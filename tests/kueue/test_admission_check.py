@@ -78,7 +78,6 @@ def test_flavors_and_topologies_are_read() -> None:
     flavor = kueue.read_flavor({"metadata": {"name": "h100"}, "spec": spec})
     assert flavor == kueue.Flavor("h100", {"gpu": "h100"}, "dc", nodes)
     assert kueue.read_flavor({"metadata": {"name": "any"}}) == kueue.Flavor("any", {})
-    assert kueue.read_topology({"spec": {"levels": [{"nodeLabel": "rack"}, {"nodeLabel": "host"}]}}) == ("rack", "host")
 
 
 def entries(effects: list[admission_check.Effect]) -> list[dict[str, Any]]:

@@ -4,11 +4,9 @@ import json
 
 import networkx as nx
 import pytest
-from hypothesis import given
 
 from scheduler.model import devices, fabrics, graph_exports, nodes
 from scheduler.model.machine_models import catalog
-from tests.model import strategies
 
 
 def two_blocks() -> fabrics.Fabric:
@@ -23,23 +21,6 @@ def test_equal_rack_names_of_two_blocks_are_two_domains() -> None:
     assert source.path("n2") == ("cluster", "b1", "b1/r0", "n2")
     assert source.ancestor("n3", "rack") is None
     assert source.ancestor("n3", "block") == "b1"
-
-
-def test_the_common_domain_is_the_finest_that_holds_all() -> None:
-    source = two_blocks()
-    assert source.common_domain(["n0", "n1"]) == "b0"
-    assert source.common_domain(["n2", "n3"]) == "b1"
-    assert source.common_domain(["n0", "n2"]) == "cluster"
-    assert source.common_domain(["n1"]) == "n1"
-    assert source.common_domain([]) == "cluster"
-
-
-@given(strategies.fabrics())
-def test_common_domain_agrees_with_networkx(source: fabrics.Fabric) -> None:
-    names = [machine.name for machine in source.nodes()]
-    for a in names:
-        for b in names:
-            assert source.common_domain([a, b]) == nx.lowest_common_ancestor(source.graph, a, b)
 
 
 def test_nvlink_domains_span_the_trays_of_a_rack() -> None:

@@ -109,7 +109,7 @@ def test_a_log_with_a_gap_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(journals, "PART_BYTES", 2000)
     run(tmp_path, 3)
     journals.parts(tmp_path, "t1")[2].unlink()
-    with pytest.raises(replays.LogError, match=r"event \d+ follows event \d+; copy every part"):
+    with pytest.raises(logs.LogError, match=r"event \d+ follows event \d+; copy every part"):
         replays.replay(tmp_path)
 
 
@@ -124,7 +124,7 @@ def test_what_this_release_does_not_know_is_refused(tmp_path: Path, before: byte
     run(tmp_path, 1)
     path = journals.parts(tmp_path, "t1")[0]
     path.write_bytes(path.read_bytes().replace(before, after, 1))
-    with pytest.raises(replays.LogError, match=said):
+    with pytest.raises(logs.LogError, match=said):
         replays.replay(tmp_path)
 
 
@@ -217,19 +217,19 @@ def test_a_full_disk_ends_the_log_and_no_decision(tmp_path: Path) -> None:
 
 
 def test_bad_logs_are_told(tmp_path: Path) -> None:
-    with pytest.raises(replays.LogError, match="--audit-folder"):
+    with pytest.raises(logs.LogError, match="--audit-folder"):
         replays.replay(tmp_path / "none")
     run(tmp_path, 5, 20)
-    with pytest.raises(replays.LogError, match="no log t9; it has t1"):
+    with pytest.raises(logs.LogError, match="no log t9; it has t1"):
         replays.replay(tmp_path, "t9")
     path = journals.parts(tmp_path, "t1")[0]
     lines = path.read_bytes().splitlines(keepends=True)
     path.write_bytes(b"".join([*lines[:5], b'{"kind":"Nonsense","number":5,"now":1,"event":{}}\n']))
-    with pytest.raises(replays.LogError, match="event 'Nonsense' is unknown"):
+    with pytest.raises(logs.LogError, match="event 'Nonsense' is unknown"):
         replays.replay(tmp_path)
     for file in tmp_path.glob("fleet-*"):
         file.unlink()
-    with pytest.raises(replays.LogError, match="fleet"):
+    with pytest.raises(logs.LogError, match="fleet"):
         replays.replay(tmp_path)
 
 

@@ -71,7 +71,7 @@ def test_placements_are_in_the_order_that_keeps_large_partitions_possible() -> N
 
 
 def test_the_media_engine_is_held_by_the_media_profile_and_by_the_full_size_one() -> None:
-    media = demands.MEDIA_BIT
+    media = devices.MEDIA_BIT
     assert all(mask & media for mask in placements("1g.5gb+me"))
     assert placements("7g.40gb") == (0xFF | media,)
     assert not any(mask & media for mask in placements("4g.20gb"))

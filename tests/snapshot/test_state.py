@@ -348,12 +348,3 @@ def test_accelerators_that_the_fleet_does_not_have_are_not_free() -> None:
     fleet = small_fleet()
     with pytest.raises(snapshots.InvariantError, match="is not free on fpga"):
         snapshots.empty(fleet).take(grant_on(fleet, "fpga", accelerators=(("tpu", 1),)))
-
-
-def test_a_grant_becomes_allocations_and_comes_back() -> None:
-    fleet = small_fleet()
-    machine = fleet.nodes[fleet.row["pairs"]]
-    grant = snapshots.Grant(fleet.row["pairs"], 0b1101, 1000, order=(0, 3, 2), nic_mask=0b10)
-    rows = claims.allocations(machine, grant, share_ids=("a", "b", "c"))
-    held = claims.held(machine, rows)
-    assert (held.gpus, held.mask, held.nic_mask, held.milli) == (grant.gpus, grant.mask, grant.nic_mask, 1000)

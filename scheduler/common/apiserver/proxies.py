@@ -9,7 +9,6 @@ import ipaddress
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-SCHEMES = ("http", "https")
 PORTS = {"http": 80, "https": 443}
 
 

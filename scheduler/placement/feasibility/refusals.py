@@ -12,7 +12,6 @@ from scheduler.placement.feasibility import domain_capacity, node_capacity, shor
 from scheduler.snapshot import admissions, demands, fleet_caches, snapshots, topologies
 
 Ints = NDArray[np.int64]
-Reason = reasons.Reason
 
 ALL_ROLES = Cause.of("Roles", roles=())
 

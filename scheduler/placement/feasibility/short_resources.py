@@ -15,8 +15,6 @@ Limits = Sequence[node_capacity.Limit]
 
 DEVICES = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.SHAPE)
 
-POD_SLOTS = reasons.Reason.PODS
-
 
 def short(
     snapshot: snapshots.Snapshot,
