@@ -71,6 +71,16 @@ OF_OTHER_OWNER = {ownership_rules.OtherOwner.DEVICE_PLUGIN: PLUGGED, ownership_r
 PASSED = resource_slices.DeviceTaint("muster.dev/passthrough", "", "NoSchedule")
 """On GPUs that a claim has for a virtual machine: their driver withdraws them only when it has prepared that claim."""
 
+
+_OWN_TAINTS = {
+    UNPUBLISHED: "published no more",
+    RENAMED: "in use under a former name",
+    PASSED: "passed through to a virtual machine",
+    CONTESTED: "another driver serves their node too",
+    PLUGGED: "a device plugin gives them out too",
+}
+"""The taints that Muster adds itself, which no pod can tolerate, with what users read of each."""
+
 FLAWED = "its devices are not published whole"
 """Start of why a node is closed whose slices can't be read: it counts with the devices that it had before."""
 
@@ -299,7 +309,7 @@ class Fleet:
         tainted = tuple(self._tainted())
         self._device_taints = {}
         for name, device, taint in tainted:
-            if taint not in (UNPUBLISHED, PLUGGED, RENAMED, CONTESTED, PASSED):  # which nobody can tolerate
+            if taint not in _OWN_TAINTS:
                 before = self._device_taints.get((name, device), ())
                 self._device_taints[name, device] = (*before, (taint.key, taint.value, taint.effect))
         closed = self._closed()
@@ -729,17 +739,7 @@ def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rul
 
 def _in_words(taint: resource_slices.DeviceTaint) -> str:
     """Say why a taint keeps a GPU from pods."""
-    if taint == UNPUBLISHED:
-        return "published no more"
-    if taint == RENAMED:
-        return "in use under a former name"
-    if taint == PASSED:
-        return "passed through to a virtual machine"
-    if taint == CONTESTED:
-        return "another driver serves their node too"
-    if taint == PLUGGED:
-        return "a device plugin gives them out too"
-    return f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
+    return _OWN_TAINTS.get(taint) or f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
 
 
 def _with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -> NodeDevices:

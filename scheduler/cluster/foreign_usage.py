@@ -167,9 +167,7 @@ class ForeignUsage:
             self.attached.setdefault(node, set()).add(holder)
             gone.discard(holder)
             yield from self._there(holder, node, snapshots.Grant(0, resources=counted, pods=0))
-        for holder in sorted(held.keys() - self.stuck - self.ending.keys()):
-            self.ending[holder] = now
-            yield events.Ending(holder)
+        yield from self._terminating(held, now)
         for holder in sorted(gone):
             yield from self._gone(holder)
 
@@ -188,9 +186,7 @@ class ForeignUsage:
         for holder, (uid, node) in names.items():
             use = snapshots.Grant(0, resources=tuple(sorted(held[uid, node].items())), pods=0)
             yield from self._there(holder, node, use)
-            if holder not in self.stuck and holder not in self.ending:
-                self.ending[holder] = now
-                yield events.Ending(holder)
+            yield from self._terminating((holder,), now)
 
     def ends(self, moved: Iterable[str], leaves: Callable[[str], bool], now: float) -> Iterator[events.Event]:
         """Yield what is about to be free now that something happened to some pods.
@@ -207,6 +203,10 @@ class ForeignUsage:
         holders = {f"pod/{uid}" for uid in left} | {
             f"claim/{claim}/{pool}" for claim in free for pool in self.pools[claim]
         }
+        yield from self._terminating(holders, now)
+
+    def _terminating(self, holders: Iterable[str], now: float) -> Iterator[events.Event]:
+        """Yield that what some holders have is about to be free, once for each."""
         for holder in sorted(holders):
             if holder in self.reported and holder not in self.stuck and holder not in self.ending:
                 self.ending[holder] = now

@@ -127,17 +127,6 @@ class Routes:
             exposition.generate_latest(self.metrics.registry), headers={"Content-Type": exposition.CONTENT_TYPE_LATEST}
         )
 
-    def _filter(self, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        verdict = extenders.filtered(deciding, extender_messages.read_args(body))
-        self.metrics.verdicts.labels(verdict.outcome).inc()
-        return verdict.encoded()
-
-    def _prioritize(self, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        return extenders.prioritized(deciding, extender_messages.read_args(body), self.weight)
-
-    def _preempt(self, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        return extender_messages.encode(extenders.preempted(deciding, extender_messages.read_preemption(body)))
-
     def answer(self, verb: str, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
         """Return the answer of a verb to a whole body.
 
@@ -147,10 +136,12 @@ class Routes:
         """
         match verb:
             case "filter":
-                return self._filter(deciding, body)
+                verdict = extenders.filtered(deciding, extender_messages.read_args(body))
+                self.metrics.verdicts.labels(verdict.outcome).inc()
+                return verdict.encoded()
             case "prioritize":
-                return self._prioritize(deciding, body)
-        return self._preempt(deciding, body)
+                return extenders.prioritized(deciding, extender_messages.read_args(body), self.weight)
+        return extender_messages.encode(extenders.preempted(deciding, extender_messages.read_preemption(body)))
 
     async def _answer(self, verb: str, request: Request) -> Response:
         """Read, decide, count. A request that can't be read is a 400, one that comes too early a 503."""
@@ -173,9 +164,12 @@ class Routes:
 
     def _refuse(self, verb: str, code: int, problem: str) -> Response:
         self.metrics.answers.labels(verb, str(code)).inc()
-        return Response(
-            extender_messages.encode(extender_messages.ErrorBody(problem)), code, media_type="application/json"
-        )
+        return error_response(code, problem)
+
+
+def error_response(code: int, problem: str) -> Response:
+    """Return the answer to a request that was refused."""
+    return Response(extender_messages.encode(extender_messages.ErrorBody(problem)), code, media_type="application/json")
 
 
 def listening(face: Routes, host: str, port: int, files: tls.Tls | None = None) -> uvicorn.Server:

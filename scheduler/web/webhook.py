@@ -102,6 +102,4 @@ class Webhook:
 
     def _refuse(self, problem: str) -> Response:
         self.answers.labels("400").inc()
-        return Response(
-            extender_messages.encode(extender_messages.ErrorBody(problem)), 400, media_type="application/json"
-        )
+        return server.error_response(400, problem)

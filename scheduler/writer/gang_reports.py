@@ -454,7 +454,7 @@ class GangReports:
         async def run() -> None:
             try:
                 await job
-            except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Refused, fenced_client.Fenced) as error:
+            except (*errors.FAILED, fenced_client.Refused, fenced_client.Fenced) as error:
                 log.warning("not written", what=name, problem=f"{type(error).__name__}: {error}")
 
         self._keep(asyncio.create_task(run(), name=name))
@@ -476,7 +476,7 @@ async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds:
         try:
             await job()
             return
-        except (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Contended) as error:
+        except (*errors.FAILED, fenced_client.Contended) as error:
             if fenced_client.refused(error):
                 raise
             log.warning("not written yet", what=name, problem=f"{type(error).__name__}: {error}")

@@ -161,7 +161,7 @@ class Ledger:
         if before is None or now - before.last > self.window_s:
             return self._new(key, now)
         series = Series(before.name, *key, before.first, now, before.count + 1)
-        self._keep(key, series)
+        _remember(self._series, key, series)
         return series if series.count & (series.count - 1) == 0 else None
 
     def forget(self, series: Series) -> None:
@@ -174,25 +174,23 @@ class Ledger:
             self.dropped += 1
             return None
         series = Series(_name(*key, now), *key, now, now)
-        self._keep(key, series)
+        _remember(self._series, key, series)
         return series
-
-    def _keep(self, key: tuple[Subject, Reason, str], series: Series) -> None:
-        self._series[key] = series
-        self._series.move_to_end(key)
-        while len(self._series) > REMEMBERED:
-            self._series.popitem(last=False)
 
     def _affordable(self, subject: Subject, now: float) -> bool:
         """Take one token of the subject's bucket, if there is one."""
         tokens, since = self._rates.get(subject, (float(self.burst), now))
         tokens = min(float(self.burst), tokens + (now - since) / self.refill_s)
         enough = tokens >= 1.0
-        self._rates[subject] = (tokens - enough, now)
-        self._rates.move_to_end(subject)
-        while len(self._rates) > REMEMBERED:
-            self._rates.popitem(last=False)
+        _remember(self._rates, subject, (tokens - enough, now))
         return enough
+
+
+def _remember(cache: collections.OrderedDict[Any, Any], key: object, value: object) -> None:
+    cache[key] = value
+    cache.move_to_end(key)
+    while len(cache) > REMEMBERED:
+        cache.popitem(last=False)
 
 
 def _cut(note: str) -> str:

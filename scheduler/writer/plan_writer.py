@@ -8,8 +8,9 @@ Why a paused leader can't spoil what its successor did: see `scheduler.writer.fe
 """
 
 import asyncio
+import contextlib
 import functools
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 import structlog
@@ -48,7 +49,7 @@ class StartFailed(Exception):
         self.unreleasable = unreleasable
 
 
-FAILED = (errors.ApiError, *fenced_client.UNANSWERED, fenced_client.Refused, StartFailed, LookupError)
+FAILED = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
 """How a write of a plan fails; `fenced_client.Fenced` is not among them, because nothing may be taken back then."""
 
 
@@ -172,18 +173,13 @@ class PlanWriter:
         StartFailed
             The API server could not be reached: the plan stands.
         """
-        try:
+        with _rolling_back(whole, why):
             await self.claims.take_back(whole.identity.namespace, planned)
             await self.records.clear(whole.identity, why)
-        except (*FAILED, fenced_client.Fenced) as error:
-            raise _not_undone(why, error, whole) from error
 
     async def _take_back_lone(self, new: plans.Plan, why: str) -> None:
-        try:
-            with self.observer.stage(new.identity.key, "rollback"):
-                await self.claims.take_back(new.identity.namespace, new.pods)
-        except (*FAILED, fenced_client.Fenced) as error:
-            raise _not_undone(why, error, new) from error
+        with _rolling_back(new, why), self.observer.stage(new.identity.key, "rollback"):
+            await self.claims.take_back(new.identity.namespace, new.pods)
 
     async def _roll_back(
         self,
@@ -193,28 +189,15 @@ class PlanWriter:
         fresh: list[plans.PlannedPod],
         why: str,
     ) -> None:
-        """Leave no claim of the fresh pods, and no plan that a successor would go on with."""
+        """Leave no claim of the fresh pods, and no plan that the next leader would resume."""
         with self.observer.stage(new.identity.key, "rollback"):
-            await self._leave(gang, new, before, fresh, why)
-
-    async def _leave(
-        self,
-        gang: observed_gangs.ObservedGang,
-        new: plans.Plan,
-        before: plans.Plan | None,
-        fresh: list[plans.PlannedPod],
-        why: str,
-    ) -> None:
-        if before is None:
-            await self.undo(new, fresh, why)
-            return
-        try:
-            await self.claims.take_back(new.identity.namespace, fresh)
-            await self.records.update_status(
-                await self.records.write(gang, before), gang_placement.Phase.RUNNING, "", why
-            )
-        except (*FAILED, fenced_client.Fenced) as error:
-            raise _not_undone(why, error, new) from error
+            if before is None:
+                await self.undo(new, fresh, why)
+                return
+            with _rolling_back(new, why):
+                await self.claims.take_back(new.identity.namespace, fresh)
+                record = await self.records.write(gang, before)
+                await self.records.update_status(record, gang_placement.Phase.RUNNING, "", why)
 
     async def _allocating(self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]) -> JsonDict:
         """Allocate, and write that into the status at the same time; return only when both have ended, even if one fails."""
@@ -256,6 +239,10 @@ class PlanWriter:
             self.records.behind.add(key)
 
 
-def _not_undone(why: str, error: Exception, plan: plans.Plan) -> StartFailed:
-    """Return the failure of a plan that could not be taken back after another one."""
-    return StartFailed(f"{why}; and it could not be taken back: {fenced_client.in_words(error)}", plan)
+@contextlib.contextmanager
+def _rolling_back(plan: plans.Plan, why: str) -> Iterator[None]:
+    """Report a rollback that fails as a plan that stands."""
+    try:
+        yield
+    except (*FAILED, fenced_client.Fenced) as error:
+        raise StartFailed(f"{why}; and it could not be taken back: {fenced_client.in_words(error)}", plan) from error

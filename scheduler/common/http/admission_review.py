@@ -6,7 +6,7 @@ the operations of a JSON patch.
 
 import base64
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -121,8 +121,6 @@ class Reply(msgspec.Struct, rename="camel"):
     kind: str = KIND
 
 
-T = TypeVar("T")
-
 _ENVELOPE = msgspec.json.Decoder(Envelope)
 _POD = msgspec.json.Decoder(Pod)
 _OBJECT = msgspec.json.Decoder(dict[str, Any])
@@ -136,7 +134,7 @@ def read(body: bytes | bytearray) -> ReviewRequest:
     BadRequest
         Not an AdmissionReview of version 1.
     """
-    envelope = _decoded(_ENVELOPE, body, "body")
+    envelope = extender_messages.decode(_ENVELOPE, body, "body")
     if (envelope.api_version, envelope.kind) != (API_VERSION, KIND):
         got = f"{envelope.api_version[:80]} {envelope.kind[:80]}"
         raise extender_messages.BadRequest(
@@ -157,7 +155,7 @@ def pod(asked: ReviewRequest) -> Pod:
     if (kind.group, kind.version, kind.kind) != ("", "v1", "Pod"):
         got = f"{kind.group[:80]}/{kind.version[:80]} {kind.kind[:80]}"
         raise extender_messages.BadRequest(f"request.kind: {got} is no v1 Pod; let the webhook's rules name pods only")
-    return _decoded(_POD, asked.object, "request.object")
+    return extender_messages.decode(_POD, asked.object, "request.object")
 
 
 def from_whole(obj: Mapping[str, Any]) -> Pod:
@@ -167,7 +165,7 @@ def from_whole(obj: Mapping[str, Any]) -> Pod:
 
 def whole(asked: ReviewRequest) -> dict[str, Any]:
     """Return the pod with all its fields, its namespace filled in (controllers leave it to the request)."""
-    obj = _decoded(_OBJECT, asked.object, "request.object")
+    obj = extender_messages.decode(_OBJECT, asked.object, "request.object")
     metadata = obj["metadata"]
     metadata["namespace"] = asked.namespace
     metadata.setdefault("name", "")
@@ -186,12 +184,3 @@ def allowed(uid: str, patch: Sequence[Mapping[str, Any]] = (), warnings: Sequenc
 def denied(uid: str, message: str) -> bytes:
     """Encode that the pod may not be created."""
     return extender_messages.encode(Reply(Answer(uid, False, status=Status(422, "Invalid", message))))
-
-
-def _decoded(decoder: msgspec.json.Decoder[T], text: bytes | bytearray | msgspec.Raw, where: str) -> T:
-    try:
-        return decoder.decode(text)
-    except RecursionError:
-        raise extender_messages.BadRequest(f"{where}: nested too deeply") from None
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise extender_messages.BadRequest(f"{where}: {error}") from None

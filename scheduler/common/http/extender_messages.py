@@ -178,7 +178,7 @@ class ErrorBody(msgspec.Struct, rename="pascal"):
     error: str
 
 
-Args = TypeVar("Args", ExtenderArgs, ExtenderPreemptionArgs)
+Decoded = TypeVar("Decoded")
 
 _ARGS = msgspec.json.Decoder(ExtenderArgs)
 _PREEMPTION = msgspec.json.Decoder(ExtenderPreemptionArgs)
@@ -195,7 +195,7 @@ def read_args(body: bytes | bytearray) -> ExtenderArgs:
     BadRequest
         Not such a request, or one that carries Node objects instead of names.
     """
-    asked = _decode(_ARGS, body)
+    asked = decode(_ARGS, body, "body")
     if asked.node_names is None:
         raise BadRequest("NodeNames: missing; set nodeCacheCapable: true in the extender's configuration")
     return asked
@@ -209,7 +209,7 @@ def read_preemption(body: bytes | bytearray) -> ExtenderPreemptionArgs:
     BadRequest
         Not such a request.
     """
-    return _decode(_PREEMPTION, body)
+    return decode(_PREEMPTION, body, "body")
 
 
 def candidates(asked: ExtenderPreemptionArgs) -> dict[str, MetaVictims]:
@@ -224,13 +224,13 @@ def _uids(victims: Victims) -> list[MetaPod]:
     return [MetaPod(victim.metadata.uid) for victim in victims.pods or ()]
 
 
-def _decode(decoder: msgspec.json.Decoder[Args], body: bytes | bytearray) -> Args:
-    """Decode a body; whatever is wrong with it becomes a `BadRequest`."""
-    if len(body) > MAX_BYTES:
-        raise BadRequest(f"body of {len(body)} bytes is larger than {MAX_BYTES}")
+def decode(decoder: msgspec.json.Decoder[Decoded], text: bytes | bytearray | msgspec.Raw, where: str) -> Decoded:
+    """Decode a body or a part of one; whatever is wrong with it becomes a `BadRequest` that says where."""
+    if len(text) > MAX_BYTES:
+        raise BadRequest(f"{where} of {len(text)} bytes is larger than {MAX_BYTES}")
     try:
-        return decoder.decode(body)
+        return decoder.decode(text)
     except RecursionError:
-        raise BadRequest("body: nested too deeply") from None
+        raise BadRequest(f"{where}: nested too deeply") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise BadRequest(f"body: {error}") from None
+        raise BadRequest(f"{where}: {error}") from None

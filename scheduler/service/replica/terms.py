@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import datetime
+import re
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -26,12 +27,15 @@ from scheduler.service.replica import (
     lost_records,
     missed_pods,
     run_time_records,
-    server_releases,
 )
 from scheduler.writer import event_recorder, evictors, fenced_client, observers, plan_writer, recovery
 
 LEFT_OUT_NAMED = 8
 """Nodes that can't be planned on are named in the log at the start, so many of them."""
+
+
+LARGEST_SUM = (1, 37)
+"""From this release of Kubernetes on, a pod that is resized counts with the largest sum of its containers."""
 
 log = structlog.get_logger()
 
@@ -85,7 +89,7 @@ class Term:
         )
         if self.number:
             await self._recover(writer)
-        if await server_releases.counts_largest_sum(self.api):
+        if await counts_largest_sum(self.api):
             self.known.count_largest_sums()
         async with _running(self.known.store.run(), "mirror"):
             await self.known.store.wait_synced(self.config.sync_s)
@@ -102,7 +106,7 @@ class Term:
         """
         try:
             unfinished = await recovery.recover(writer)
-        except (errors.ApiError, *fenced_client.UNANSWERED) as error:
+        except errors.FAILED as error:
             if isinstance(error, errors.ApiError) and not (error.passing or error.expired):
                 raise
             problem = f"plans of the leader before can't be read or finished: {type(error).__name__}: {error}"
@@ -234,3 +238,13 @@ async def _running(job: Any, name: str) -> AsyncIterator[None]:
         task = group.create_task(job, name=name)
         yield
         task.cancel()
+
+
+async def counts_largest_sum(api: client.Client) -> bool:
+    """Return whether kube-scheduler counts resized pods as from `LARGEST_SUM` on; if unknown, the older way counts no less."""
+    try:
+        version = await api.get("/version")
+    except errors.FAILED:
+        return False
+    release = re.match(r"v(\d+)\.(\d+)", str(version.get("gitVersion", "")))
+    return release is not None and (int(release[1]), int(release[2])) >= LARGEST_SUM
