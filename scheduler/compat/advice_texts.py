@@ -1,6 +1,6 @@
 """The functions that returned a part of a waiting gang's message. Each runs today's finder and words its causes."""
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
@@ -9,6 +9,7 @@ from scheduler.messages import (
     device_holders,
     empty_domains,
     eviction_advice,
+    job_advice,
     operator_advice,
     pod_rule_advice,
     share_advice,
@@ -17,6 +18,7 @@ from scheduler.messages import (
     wording,
 )
 from scheduler.model import causes, reasons
+from scheduler.writer import kubernetes_events
 
 UNKNOWN: dict[str, object] = {
     "refusal": reasons.Rejection("", reasons.Reason.GPUS),
@@ -128,3 +130,10 @@ def kept_for_followers(machine: Any, refusal: Any) -> str:
     """Name the gangs for whose followers nodes are reserved."""
     found = _found(unavailable_nodes.reserved, machine=machine, refusal=refusal)
     return wording.suffix(cause for cause in found if cause.reason == "ReservedForFollowers")
+
+
+def job_fields(known: Any, members: Any) -> Iterator[tuple[kubernetes_events.Subject, str]]:
+    """Yield each Job of some pods that lacks a field, with what to write."""
+    for (namespace, _), pod in {(pod.namespace, pod.owner): pod for pod in members}.items():
+        for owner, text in job_advice.lacking(known, [pod]):
+            yield kubernetes_events.Subject.owner(namespace, owner), text

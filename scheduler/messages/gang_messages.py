@@ -1,10 +1,10 @@
 """What users read about a gang, in plain sentences."""
 
-import re
 from collections import Counter
 from collections.abc import Container, Mapping, Sequence
 
 from scheduler.cluster import fleet
+from scheduler.common import bad_input
 from scheduler.gang import capacity_search, effects
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import scheduler_signs
@@ -77,7 +77,8 @@ def older_pods(gang: tracked_gangs.TrackedGang) -> str:
     """
     members = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
     name = "" if gang.plan is not None or outlines.latest(members) else outlines.updated_deployment(members)
-    if not name or outlines.END_UPDATE in gang.workload.problem:
+    error = gang.workload.error
+    if not name or (isinstance(error, bad_input.BadInput) and error.remedy is outlines.END_UPDATE):
         return ""
     return f"; Deployment {name} keeps the pods of its older template, and they count: {outlines.END_UPDATE}"
 
@@ -96,7 +97,7 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
 
 def without_group(gang: tracked_gangs.TrackedGang) -> str:
     """Say what helps pods that wait for nothing but their PodGroup; "" for others."""
-    if not re.fullmatch(r"\w*PodGroup \S+", gang.workload.waiting_for):
+    if not isinstance(gang.workload.error, outlines.MissingGroup):
         return ""
     return "it does not exist: if it was deleted or will not come, create it, or make the pods anew without its name"
 

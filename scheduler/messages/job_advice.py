@@ -5,10 +5,9 @@ from collections.abc import Iterable, Iterator
 from scheduler.cluster import world
 from scheduler.objects import pods
 from scheduler.workloads import operators
-from scheduler.writer import kubernetes_events
 
 
-def needed(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[kubernetes_events.Subject, str]]:
+def lacking(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
     """Yield each Job of some pods that lacks a field, with what to write."""
     owners = dict.fromkeys((pod.namespace, pod.owner) for pod in members)
     for namespace, owner in owners:
@@ -20,4 +19,4 @@ def needed(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[ku
             text = (
                 f"an eviction or a drain may end this Job, or keep its pods away for minutes: add {' and '.join(lacks)}"
             )
-            yield kubernetes_events.Subject.owner(namespace, owner), text
+            yield owner, text

@@ -1,7 +1,7 @@
 """A gang as it is found in the cluster: the model's gang, its pods by rank, and what is still missing."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from scheduler.model import gangs
 from scheduler.objects import pods
@@ -144,6 +144,8 @@ class ObservedGang:
         Its `problem` is only that no node publishes a device of these classes, so it waits for them.
     is_part : bool
         Whether it stands for a larger gang, of which a ResourceQuota has kept pods or claims from being made.
+    error : ValueError or None
+        What `waiting_for` or `problem` was made from, if reading the gang raised; code goes by its type and fields.
     """
 
     identity: Identity
@@ -161,6 +163,7 @@ class ObservedGang:
     role_is_short: bool = False
     unpublished: tuple[str, ...] = ()
     is_part: bool = False
+    error: ValueError | None = field(default=None, compare=False, repr=False)
 
     @property
     def lone(self) -> bool:

@@ -92,6 +92,10 @@ class NotYet(ValueError):
     """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
 
 
+class MissingGroup(NotYet):
+    """The PodGroup that some pods name does not exist."""
+
+
 class Unfilled(NotYet):
     """The pods of a group that may still grow do not fill their last segment."""
 
@@ -280,7 +284,7 @@ def required(objects: Objects, kind: str, namespace: str, name: str) -> JsonObje
     """
     item = objects.get(kind, namespace, name)
     if item is None:
-        raise NotYet(observed_gangs.called(kind, namespace, name))
+        raise (MissingGroup if kind.endswith("Group") else NotYet)(observed_gangs.called(kind, namespace, name))
     return item
 
 

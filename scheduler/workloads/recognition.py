@@ -68,10 +68,8 @@ def recognize(
     try:
         stages = _outlined(identity, ordered, objects)
         share = shared_groups.share(stages, ordered, objects)
-    except outlines.NotYet as missing:
-        return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), waiting_for=str(missing)),)
-    except ValueError as problem:
-        return (observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered), problem=str(problem)),)
+    except ValueError as error:
+        return (_failed(observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered)), error),)
     if any(stage.suspended for stage in stages):
         waits = f"{stages[0].where} to be resumed (spec.suspend)"
         return (observed_gangs.ObservedGang(identity, stages[0].owner, None, _present(ordered), waiting_for=waits),)
@@ -195,7 +193,7 @@ def _workload(
             of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
         )
     except outlines.NotYet as missing:
-        return replace(bare, waiting_for=str(missing), role_is_short=isinstance(missing, outlines.Unfilled))
+        return replace(_failed(bare, missing), role_is_short=isinstance(missing, outlines.Unfilled))
     except bad_input.BadInput as problem:
         held = [pod for pod in seated if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
         if held and any(
@@ -203,10 +201,17 @@ def _workload(
         ):
             # They differ only while Kueue writes their hosts into them, one by one.
             return replace(bare, waiting_for=_gate_of(held[0]))
-        return replace(bare, problem=str(problem))
+        return _failed(bare, problem)
     except ValueError as problem:
-        text = str(problem)
-        return replace(bare, problem=text if outline.where in text else f"{outline.where}: {text}")
+        return replace(_failed(bare, problem), problem=f"{outline.where}: {problem}")
+
+
+def _failed(bare: observed_gangs.ObservedGang, error: ValueError) -> observed_gangs.ObservedGang:
+    """Return a gang that can't be read, or not yet."""
+    error = error.with_traceback(None)  # its frames would keep every pod of the gang in memory
+    if isinstance(error, outlines.NotYet):
+        return replace(bare, waiting_for=str(error), error=error)
+    return replace(bare, problem=str(error), error=error)
 
 
 def _of_roles(

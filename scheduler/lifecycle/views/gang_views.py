@@ -212,26 +212,26 @@ class GangView:
 
     def unpublished(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> list[str]:
         """Return the classes without any published device, if the problem of a gang is a request that only these serve."""
+        own = workload.error
+        if not (isinstance(own, needs.RequestError) and own.passing):
+            return []
         for member in workload.members:
             try:
                 self.wanted(member.pod, compiled)
             except needs.RequestError as error:
-                if error.passing and str(error) in workload.problem:
-                    return self._empty_classes(member.pod, str(error))
+                if error.args == own.args:
+                    return self._empty_classes(member.pod, own.where)
             except ValueError:
                 break
         return []
 
-    def _empty_classes(self, pod: pods.Pod, problem: str) -> list[str]:
-        """Return the classes of the request that a problem names, if all of them exist and have no device."""
+    def _empty_classes(self, pod: pods.Pod, where: str) -> list[str]:
+        """Return the classes of the request that `needs.place` names so, if all of them exist and have no device."""
         classes, catalog = self.known.device_classes(), self.known.live.catalog()
         with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
             specs = pod_requests.asked(pod, self.known.store["claims"], self.known.store["templates"])
             asked = (
-                each
-                for name, spec in specs.items()
-                for each in spec.requests
-                if problem.startswith(f"{needs.place(name, each.name)}:")
+                each for name, spec in specs.items() for each in spec.requests if needs.place(name, each.name) == where
             )
             named = {way.device_class for each in asked for way in each.alternatives or (each,)}
             matches = (catalog.match(device_catalog.DeviceFilter(classes[name].selectors)) for name in named)

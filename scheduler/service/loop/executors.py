@@ -472,8 +472,9 @@ class Executor(gang_reports.GangReports):
         """
         for text in share_advice.whole_gpus(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
-        for job, text in job_advice.needed(self.known, [member.pod for member in gang.workload.members]):
-            self.recorder.record(job, kubernetes_events.Reason.EVICTIONS_COUNT, text)
+        for job, text in job_advice.lacking(self.known, gang.pods):
+            subject = kubernetes_events.Subject.owner(gang.workload.identity.namespace, job)
+            self.recorder.record(subject, kubernetes_events.Reason.EVICTIONS_COUNT, text)
         for quota, text in used_quotas.passed_by(self.known, gang.workload):
             space, metadata = gang.workload.identity.namespace, quota["metadata"]
             subject = kubernetes_events.Subject("v1", "ResourceQuota", space, metadata["name"], metadata["uid"])

@@ -145,7 +145,8 @@ def _report(core: Decisions, report: Report) -> None:
         case Topic.STILL_WAITING:
             core.say_why(gang)
         case Topic.INVALID:
-            executor.say_problem(gang, text + (gang_messages.unread(core.compiled) if needs.UNSUITED in text else ""))
+            unsuited = isinstance(error := gang.workload.error, needs.RequestError) and error.unsuited
+            executor.say_problem(gang, text + (gang_messages.unread(core.compiled) if unsuited else ""))
             if gang.reserver:
                 core.answer(gang, reservation_answer.Reject(text))
         case Topic.CLASS_UNPUBLISHED:

@@ -55,7 +55,7 @@ def _minimum(
         if group_labels.by_label(first):
             return group.where, outlines.amount(group.spec.get("minMember"), 0, group.where, "the minimum")
         if group.item is None and not operators.of(identity).owns_group(identity, first, group.name):
-            raise outlines.NotYet(group.where)
+            raise outlines.MissingGroup(group.where)
         return group.where, group.least()
     if not (name := group_labels.counted(first.labels, first.annotations)):
         return "", 0

@@ -69,12 +69,15 @@ class Needs:
         What would tell it then.
     beside : Sequence of Pod
         Pods of the group that are of other gangs.
+    is_missing : bool
+        Whether `awaited` is the PodGroup itself.
     """
 
     least: int
     awaited: str = ""
     tasks: Tasks | None = None
     beside: Sequence[pods.Pod] = ()
+    is_missing: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -166,7 +166,7 @@ def _of_linked(
         group = next(iter(batch_pod_groups.all_named_by([*inside, *outside], objects)), podless)
         least = group_labels.needed(inside or outside, ()) or (group.least() if group.item else 0)
         if inside and not least:
-            return task_minimums.Needs(0, group.where)
+            return task_minimums.Needs(0, group.where, is_missing=True)
         minimums[name] = least or 1
         if not least:
             awaited[name] = f"the pods of group {name}"

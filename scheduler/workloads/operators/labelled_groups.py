@@ -63,7 +63,7 @@ class BatchGroup(interfaces.GroupOperator):
             for group in groups:
                 batch_pod_groups.check(group)
             if not needs.least:
-                raise outlines.NotYet(needs.awaited)
+                raise (outlines.MissingGroup if needs.is_missing else outlines.NotYet)(needs.awaited)
         edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
         said = {(group_labels.name_of(pod), least) for pod in living if (least := group_labels.least(pod)) is not None}
         edited |= len(said) > len(dict(said))
@@ -136,7 +136,7 @@ def _needs(
     if not (groups := batch_pod_groups.all_named_by(members, objects)):
         return task_minimums.Needs(group_labels.needed(members, beside) or 0, beside=beside)
     if groups[0].item is None:
-        return task_minimums.Needs(0, groups[0].where)
+        return task_minimums.Needs(0, groups[0].where, is_missing=True)
     least, tasks = groups[0].needs(members, beside)
     return task_minimums.Needs(max(1, least - sum(bool(pod.place) for pod in beside)), tasks=tasks, beside=beside)
 

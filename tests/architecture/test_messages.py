@@ -1,0 +1,141 @@
+"""Sentences are made last: no code searches or edits one, and every cause has its wording."""
+
+import ast
+import functools
+import inspect
+import string
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from scheduler.messages import cause_finders, refusal_messages, wording
+
+ROOT = Path(__file__).resolve().parents[2]
+
+FIELDS = {"detail", "waiting_for", "problem", "said", "passing", "growth", "avoided", "because"}
+"""Attributes that hold Muster's own sentences."""
+
+VARIABLES = {"detail", "problem", "why", "advice", "message", "sentence"}
+IN_REPORTS = {"text", "words", "reason"}
+"""These hold sentences in the packages that report, and the user's input elsewhere."""
+
+REPORTING = ("scheduler/messages/", "scheduler/writer/", "scheduler/service/loop/", "scheduler/lifecycle/phases/")
+METHODS = {
+    "startswith",
+    "endswith",
+    "replace",
+    "partition",
+    "rpartition",
+    "split",
+    "removeprefix",
+    "removesuffix",
+    "find",
+}
+REGEX = {"search", "match", "fullmatch", "sub", "findall"}
+
+ALLOWED = {
+    ("scheduler/explain/manifest.py", "parse"): "shortens a message of the YAML parser",
+    ("scheduler/writer/gang_reports.py", "_is_news"): "compares a whole message with the last one, but for numbers",
+}
+
+
+@functools.cache
+def functions() -> list[tuple[str, ast.stmt]]:
+    """Return the functions, methods and module-level statements of the product, with their files."""
+    found = []
+    for path in (path for package in ("scheduler", "simulator") for path in (ROOT / package).rglob("*.py")):
+        if "compat" not in path.parts:
+            top = ast.parse(path.read_text(encoding="utf-8")).body
+            lines = [each for line in top for each in (line.body if isinstance(line, ast.ClassDef) else [line])]
+            found += [(path.relative_to(ROOT).as_posix(), line) for line in lines]
+    return found
+
+
+def is_sentence(node: ast.AST, file: str) -> bool:
+    match node:
+        case ast.Attribute(attr=name):
+            return name in FIELDS
+        case ast.Name(id=name):
+            return name in VARIABLES or (name in IN_REPORTS and file.startswith(REPORTING))
+        case ast.Call(func=ast.Name(id="str"), args=[ast.Name(id=name)]):
+            return name in {"error", "problem", "missing", "refusal", "rejection"}
+        case ast.Call(func=ast.Attribute(value=ast.Name(id=module), attr=name)):
+            return (
+                module == "wording"
+                or module.endswith(("_messages", "_advice"))
+                or (name == "text" and file.startswith(REPORTING))
+            )
+        case ast.BinOp(left=left, right=right) | ast.BoolOp(values=[left, right]):
+            return is_sentence(left, file) or is_sentence(right, file)
+    return False
+
+
+def readings(code: ast.AST, file: str) -> Iterator[ast.expr]:
+    """Yield the expressions that look into a sentence, or compare one with fixed words."""
+    for node in ast.walk(code):
+        match node:
+            case ast.Compare(ops=[ast.In() | ast.NotIn()], comparators=[within]) if is_sentence(within, file):
+                yield node
+            case ast.Compare(left=left, comparators=[ast.Constant(value=str(words))]) if " " in words:
+                yield from [node] if is_sentence(left, file) else ()
+            case ast.Call(func=ast.Attribute(value=owner, attr=name)) if name in METHODS and is_sentence(owner, file):
+                yield node
+            case ast.Call(func=ast.Attribute(attr=name), args=args) if name in REGEX:
+                yield from [node] if any(is_sentence(each, file) for each in args) else ()
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        '"its podAffinity" in refusal.detail + rules',
+        "str(error) in workload.problem",
+        "each.passing.startswith(DRAWN)",
+        're.fullmatch("PodGroup", gang.workload.waiting_for)',
+        'gang_messages.where(gang).replace("a", "b")',
+        'gang.said == "the gang runs"',
+    ],
+)
+def test_reading_a_sentence_is_recognized(code: str) -> None:
+    assert list(readings(ast.parse(code), "scheduler/x.py"))
+
+
+def test_no_code_reads_a_sentence() -> None:
+    found = {
+        (file, getattr(code, "name", "")): f"{file}:{node.lineno}: {ast.unparse(node)}"
+        for file, code in functions()
+        for node in readings(code, file)
+    }
+    guilty = [line for place, line in found.items() if place not in ALLOWED]
+    assert not guilty, "\n".join(["branch on a Cause, a Source or an error's type:", *guilty])
+    assert ALLOWED.keys() <= found.keys()
+
+
+def causes() -> Iterator[tuple[str, set[str] | None]]:
+    """Yield the reason and the names of the facts wherever a cause is made; None where they are computed."""
+    for node in (node for _, code in functions() for node in ast.walk(code)):
+        match node:
+            case ast.Call(func=maker, args=[ast.Constant(value=str(reason)), *_], keywords=facts):
+                if ast.unparse(maker).removeprefix("causes.") in ("Cause", "Cause.of"):
+                    names = {fact.arg for fact in facts} - {"source"}
+                    yield reason, None if None in names else names
+
+
+def test_every_cause_has_a_wording_that_takes_its_facts_and_no_wording_is_unused() -> None:
+    assert cause_finders.WAITING and refusal_messages.NAMED  # importing them defines the wording
+    made = list(causes())
+    assert {reason for reason, _ in made} == wording.TEMPLATES.keys()
+    for reason, facts in made:
+        _, template = wording.TEMPLATES[reason]
+        if isinstance(template, str):
+            taken = {name for _, name, _, _ in string.Formatter().parse(template) if name}
+        else:
+            taken = set(inspect.signature(template).parameters)
+        assert facts in (taken, None), reason
+
+
+def test_every_cause_that_is_looked_up_exists() -> None:
+    calls = (node for _, code in functions() for node in ast.walk(code) if isinstance(node, ast.Call))
+    asked = [call.args for call in calls if ast.unparse(call.func).endswith("refusal.fact")]
+    made = {(reason, name) for reason, facts in causes() for name in facts or ()}
+    assert asked and {tuple(map(ast.literal_eval, args)) for args in asked} <= made
