@@ -43,27 +43,36 @@ rules:
     resources: [runtimeclasses]
     verbs: [list, watch]
   # What gangs are recognised by. The API server asks for the right before it says that it has no such kind.
-  - apiGroups: [batch]
-    resources: [jobs]
-    verbs: [list, watch]
+  # Each is a gang.
   - apiGroups: [jobset.x-k8s.io]
     resources: [jobsets]
     verbs: [list, watch]
+  # Each replica is a gang.
   - apiGroups: [leaderworkerset.x-k8s.io]
     resources: [leaderworkersets]
-    verbs: [list, watch]
-  # Whether a pod that ends gets a successor.
-  - apiGroups: [apps]
-    resources: [statefulsets]
     verbs: [list, watch]
   # The templates of a LeaderWorkerSet's replicas that are not updated yet. Only revisions with its label are asked for.
   - apiGroups: [apps]
     resources: [controllerrevisions]
     verbs: [list, watch]
-  - apiGroups: [scheduling.k8s.io]
-    resources: [podgroups, compositepodgroups]
+  # Each is a gang, or a part of one.
+  - apiGroups: [batch]
+    resources: [jobs]
     verbs: [list, watch]
-  - apiGroups: [scheduling.x-k8s.io, scheduling.sigs.k8s.io, scheduling.volcano.sh, scheduling.run.ai]
+  # The pods that name one are a gang.
+  - apiGroups: [scheduling.k8s.io]
+    resources: [podgroups]
+    verbs: [list, watch]
+  # The PodGroups below one are a gang.
+  - apiGroups: [scheduling.k8s.io]
+    resources: [compositepodgroups]
+    verbs: [list, watch]
+  # The pods that name one are a gang.
+  - apiGroups: [scheduling.x-k8s.io]
+    resources: [podgroups]
+    verbs: [list, watch]
+  # The pods that name one are a gang.
+  - apiGroups: [scheduling.volcano.sh]
     resources: [podgroups]
     verbs: [list, watch]
   # The tier that a PodGroup of Volcano names by its number.
@@ -74,13 +83,25 @@ rules:
   - apiGroups: [scheduling.volcano.sh]
     resources: [queues]
     verbs: [list, watch]
-  # The node label of the layer in which a gang of Koordinator has to stay.
-  - apiGroups: [scheduling.koordinator.sh]
-    resources: [clusternetworktopologies]
+  # The pods that name one are a gang.
+  - apiGroups: [scheduling.run.ai]
+    resources: [podgroups]
     verbs: [list, watch]
   # The level that a PodGroup of KAI names by an alias.
   - apiGroups: [kai.scheduler]
     resources: [topologies]
+    verbs: [list, watch]
+  # The pods that name one are a gang.
+  - apiGroups: [scheduling.sigs.k8s.io]
+    resources: [podgroups]
+    verbs: [list, watch]
+  # The node label of the layer in which a gang of Koordinator has to stay.
+  - apiGroups: [scheduling.koordinator.sh]
+    resources: [clusternetworktopologies]
+    verbs: [list, watch]
+  # Whether a terminating pod gets a replacement.
+  - apiGroups: [apps]
+    resources: [statefulsets]
     verbs: [list, watch]
   # The priority that a PodGroup of Volcano or KAI names.
   - apiGroups: [scheduling.k8s.io]
