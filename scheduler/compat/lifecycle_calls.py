@@ -23,13 +23,13 @@ from scheduler.lifecycle.phases import (
     group_minimum,
     incomplete_gangs,
     inherited_claims,
+    outranked_gangs,
     pending_followers,
     running_gangs,
     self_affinity,
     stale_gangs,
     unplaced_members,
 )
-from scheduler.lifecycle.phases.operators import outranked_gangs
 from scheduler.lifecycle.views import gang_views, last_checkpoints, occupied_devices, plan_members
 from scheduler.messages import gang_messages, missing_pod_messages
 from scheduler.model import reasons

@@ -184,7 +184,8 @@ OTHER_GANGS = (*UNREAD_GROUPS, yunikorn.TASK_GROUP, *COUNTED_GROUPS)
 DOMAINS = tuple(each.domain for each in _KNOWN.schedulers if each.domain)
 KNOWN_KEYS = frozenset((*_keys("known_keys"), *COUNTED_GROUPS, *MINIMUM_KEYS, *OTHER_GANGS))
 IGNORED_KEYS = re.compile("|".join((*filter(None, (each.ignored_keys for each in _KNOWN.schedulers)), r"internal\..*")))
-WITHOUT_WISH = (*(("queue", name) for name in group_objects.DEFAULT_QUEUES), ("preemptibility", "preemptible"))
+DEFAULT_QUEUES = (*group_objects.DEFAULT_QUEUES, koordinator.DEFAULT_QUOTA)
+WITHOUT_WISH = (*(("queue", name) for name in DEFAULT_QUEUES), ("preemptibility", "preemptible"))
 MINIMUM_FIELDS, LASTING_FIELDS = ("minMember", kai.LEAST_SUBGROUPS), kai.PodGroup.lasting_fields
 LASTING_MARKS = (names.TENANT, names.PREEMPTIBLE, *_keys("protection_keys"))
 

@@ -21,7 +21,7 @@ SCHEDULERS_BY_GROUP = {
 }
 """API groups of CRDs that come with a scheduler, with its `schedulerName`."""
 
-IGNORE_TAINTS = {"volcano": "Volcano 1.15", **dict.fromkeys(names.KAI_SCHEDULERS, "KAI 0.17")}
+IGNORE_TAINTS = {"volcano": "Volcano 1.15", "kai-scheduler": "KAI 0.17", "runai-scheduler": "KAI 0.17"}
 """Schedulers that are known to allocate tainted devices, with the release of which that is known."""
 
 

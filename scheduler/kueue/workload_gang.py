@@ -7,8 +7,7 @@ from dataclasses import replace
 from scheduler.cluster import fleet, mirrored_objects, webhook_lookup, world
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.kueue import admission_check, annotated_sets, plain_pods
-from scheduler.lifecycle.phases.operators import unannotated_pods
+from scheduler.kueue import admission_check, annotated_sets, plain_pods, unannotated_pods
 from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, names, node_admission, requests
 from scheduler.node_rules import dynamic_resources, registry

@@ -28,8 +28,6 @@ EXPECTED_S = "muster.dev/expected-seconds"
 PREEMPTIBLE = "muster.dev/preemptible"
 CHECKPOINT = "muster.dev/last-checkpoint"
 
-KAI_SCHEDULERS = ("kai-scheduler", "runai-scheduler")
-
 TENANT = "muster.dev/tenant"
 """Label of namespaces, workloads and pods; a pod without one is of its namespace's tenant, else of the namespace's name."""
 

@@ -6,7 +6,7 @@ from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import gang_phases, missing_pods, patience, transitions
 from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases.operators import restarts
+from scheduler.lifecycle.phases import restarts
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.workloads import identities, interfaces, operators, outlines, replacements, well_known

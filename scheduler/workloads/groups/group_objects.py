@@ -11,7 +11,7 @@ from scheduler.objects import pods
 from scheduler.workloads import outlines, topology_requests, watched_kinds, well_known
 from scheduler.workloads.groups import task_minimums
 
-DEFAULT_QUEUES = ("default", "default-queue", "root.default", "koordinator-default-quota")
+DEFAULT_QUEUES = ("default", "default-queue", "root.default")
 """The queues that operators write where users name none."""
 
 OWN_WORDS = (names.ROLE, names.RANK, *topology_requests.KEYS)

@@ -32,7 +32,7 @@ ONCE_SATISFIED = "once-satisfied"
 
 # Labels of pods.
 GROUP = "pod-group.scheduling.sigs.k8s.io"
-QUOTA = "quota.scheduling.koordinator.sh/name"
+QUOTA, DEFAULT_QUOTA = "quota.scheduling.koordinator.sh/name", "koordinator-default-quota"
 PREEMPTIBLE = "quota.scheduling.koordinator.sh/preemptible"
 """Only the value "false" forbids their eviction."""
 PROTECTED = "scheduling.koordinator.sh/disable-preemptible"
@@ -123,7 +123,8 @@ class Koordinator(interfaces.BatchScheduler):
         return gathered(members, objects)[0]
 
     def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
-        return QUOTA, outlines.labels(items[-1]).get(QUOTA)
+        quota = outlines.labels(items[-1]).get(QUOTA)
+        return QUOTA, None if quota == DEFAULT_QUOTA else quota
 
     def protects(self, item: JsonObject) -> bool:
         return outlines.labels(item).get(PROTECTED) == "true" or self.guarantees(item)

@@ -1,1 +1,0 @@
-"""What the operators of single frameworks mean by their PodGroups."""
