@@ -1,0 +1,97 @@
+"""An operator is one module: the rest of the scheduler knows it only through the registry."""
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from scheduler.workloads import identities, operators, well_known
+from tests.chart import manifests
+
+SCHEDULER = Path(__file__).parents[2] / "scheduler"
+FOLDER = SCHEDULER / "workloads" / "operators"
+PACKAGE = "scheduler.workloads.operators"
+
+BUILDS_ON = {"jobsets": {"jobs"}, "koordinator": {"coscheduling"}, "yunikorn": {"spark", "ray"}}
+"""A JobSet consists of Jobs, Koordinator reads the PodGroups of coscheduling, and YuniKorn's task groups may be created late."""
+
+SHARED_KINDS = {
+    *(identities.STANDALONE, identities.ANNOTATED, identities.PREBUILT, well_known.KUEUE_POD_GROUP),
+    *(well_known.POD_GROUP, well_known.COMPOSITE_POD_GROUP),
+}
+"""Muster's and Kueue's own kinds of gangs, and the objects of Kubernetes that the pods of any operator may name."""
+
+PROJECTS = re.compile(
+    r"jobset|leaderworkerset|volcano|kai\.scheduler|run\.ai|koordinator|yunikorn|armada|kubeflow|ray\.io|spark-"
+    r"|scheduling\.(x-k8s|sigs\.k8s)\.io"
+)
+
+EXEMPT = {
+    "objects/pods.py": "reads pod templates below the operators, and needs the labels that controllers will add",
+    "model/other_owners.py": "knows the resource names of device plugins",
+    "installation/device_protection.py": "is part of the kubectl plugin, which starts without NumPy and the registry",
+    "kubectl/records.py": "is too",
+}
+
+
+def sources() -> Iterator[tuple[Path, ast.Module]]:
+    for path in sorted(SCHEDULER.rglob("*.py")):
+        if "compat" not in path.relative_to(SCHEDULER).parts:
+            yield path, ast.parse(path.read_bytes())
+
+
+def operator_of(path: Path) -> str:
+    return path.relative_to(FOLDER).parts[0].removesuffix(".py") if path.is_relative_to(FOLDER) else ""
+
+
+def imported_operators(tree: ast.Module) -> set[str]:
+    paths = [alias.name for node in ast.walk(tree) if isinstance(node, ast.Import) for alias in node.names]
+    paths += [
+        f"{node.module}.{alias.name}"
+        for node in ast.walk(tree)
+        if isinstance(node, ast.ImportFrom)
+        for alias in node.names
+    ]
+    return {path.split(".")[3] for path in paths if path.startswith(f"{PACKAGE}.")}
+
+
+def words(tree: ast.Module) -> Iterator[str]:
+    """Yield the strings that are no docstrings and no sentences."""
+    docstrings = {id(node.value) for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in docstrings:
+            yield from (node.value,) if " " not in node.value else ()
+
+
+def test_only_the_registry_loads_operators() -> None:
+    found = {
+        f"{path.relative_to(SCHEDULER)} imports {name}"
+        for path, tree in sources()
+        for name in imported_operators(tree) - {operator_of(path), *BUILDS_ON.get(operator_of(path), ())}
+    }
+    assert not found
+
+
+def test_no_kind_or_key_of_an_operator_is_named_outside_the_operators() -> None:
+    known = operators.registry()
+    kinds = (
+        {*known.gangs, *known.kinds, *known.stores, *known.unwatched_jobs} - SHARED_KINDS - {"podgroups", "revisions"}
+    )
+    found = {
+        (str(path.relative_to(SCHEDULER)), word)
+        for path, tree in sources()
+        if not operator_of(path)
+        for word in words(tree)
+        if word in kinds or PROJECTS.search(word)
+    }
+    assert not {each for each in found if each[0] not in EXEMPT}
+    assert {path for path, _ in found} == EXEMPT.keys()
+
+
+def test_every_operator_is_registered() -> None:
+    registered = {name.partition(":")[0].removeprefix(f"{PACKAGE}.") for name in operators.OPERATORS}
+    assert registered == {operator_of(path) for path in FOLDER.rglob("*.py")} - {"__init__"}
+
+
+def test_the_chart_grants_what_the_operators_watch() -> None:
+    assert manifests.OPERATOR_RULES.read_text() == manifests.operator_rules(), "run `make manifests`"
