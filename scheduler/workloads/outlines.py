@@ -284,7 +284,9 @@ def required(objects: Objects, kind: str, namespace: str, name: str) -> JsonObje
     """
     item = objects.get(kind, namespace, name)
     if item is None:
-        raise (MissingGroup if kind.endswith("Group") else NotYet)(observed_gangs.called(kind, namespace, name))
+        raise (MissingGroup if kind.endswith(well_known.POD_GROUP) else NotYet)(
+            observed_gangs.called(kind, namespace, name)
+        )
     return item
 
 
