@@ -8,6 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.cluster import fleet
+from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, unavailable_gpus
 from scheduler.gang import quotas
 from scheduler.model import devices, gangs
@@ -100,7 +101,7 @@ def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer
 
     Raises
     ------
-    Missing
+    NotFound
         There is no domain of that name.
     """
     compiled = explainer.loop.compiled
@@ -180,9 +181,7 @@ def _vertex(names: tuple[str, ...], under: str) -> int:
     if not under:
         return 0
     if under not in names:
-        raise explain_gangs.NoSuchObject(
-            f"domain {under}: the fleet has no such domain; ask without `under` for all of them"
-        )
+        raise problems.NotFound(f"domain {under}: the fleet has no such domain; ask without `under` for all of them")
     return names.index(under)
 
 

@@ -14,8 +14,10 @@ from scheduler.claims import needs
 from scheduler.cluster import ownership, shared_claims, world
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.explain import answer_types, expected_starts, history, loop_views, node_reservations
+from scheduler.common.http import extender_messages, problems
+from scheduler.explain import answer_types, history, loop_views
 from scheduler.gang import replacements
+from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import held_devices
 from scheduler.messages import gang_messages, refusal_messages
@@ -24,7 +26,7 @@ from scheduler.objects import node_selection, nodes, pods
 from scheduler.placement import explanations, placements, scorings
 from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, outlines, plans
-from scheduler.writer import gang_statuses
+from scheduler.writer import gang_placement, gang_statuses
 
 STANDBY = (
     "this replica stands by: it reports what it sees in the API; what waits in the leader's queue, what is reserved "
@@ -42,11 +44,7 @@ EXAMPLES = 3
 RULED_OUT = "kube-scheduler: the pod does not select the node, or does not tolerate its taints"
 
 
-class NoSuchObject(LookupError):
-    """There is no such object; the message names it and says where to look."""
-
-
-class Ambiguous(ValueError):
+class Ambiguous(extender_messages.BadRequest):
     """Several objects are meant; the message names them."""
 
 
@@ -102,7 +100,7 @@ class Explain:
 
         Raises
         ------
-        Missing, Ambiguous
+        NotFound, Ambiguous
         """
         gang = self.find(namespace, kind, name)
         if gang is None:
@@ -124,7 +122,7 @@ class Explain:
             passed_over=[],
             refusal=refused(refusal) if refusal else None,
             history=[_entry(each) for each in self.past.of(gang.key)],
-            kept=node_reservations.of(gang.key, self.loop, self.clock().timestamp() - self.loop.clock()),
+            kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock()),
         )
 
         def job() -> answer_types.Gang:
@@ -141,11 +139,11 @@ class Explain:
 
         Raises
         ------
-        Missing
+        NotFound
         """
         pod = self._known.pod((namespace, name))
         if pod is None:
-            raise NoSuchObject(
+            raise problems.NotFound(
                 f"pod {namespace}/{name}: this replica sees no such pod; check the name and the namespace (-n)"
             )
         gang = self._gang_of(pod)
@@ -225,7 +223,7 @@ class Explain:
         if identity is None:
             here = (gang.workload.identity for gang in self.seen())
             others = ", ".join(sorted(other.name for other in here if other.namespace == namespace)[:8]) or "none"
-            raise NoSuchObject(f"{kind} {namespace}/{name}: no such gang; gangs of the namespace: {others}")
+            raise problems.NotFound(f"{kind} {namespace}/{name}: no such gang; gangs of the namespace: {others}")
         workload = ended[identity]
         line = self.line(tracked_gangs.TrackedGang(workload))
         return answer_types.Gang(
@@ -278,7 +276,7 @@ class Explain:
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
             why=_why(answered),
             since=self._since(tracked),
-            starts=expected_starts.of(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
+            starts=expected_start(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             pool=gang.replica.pool if gang and gang.replica else "",
         )
 
@@ -395,6 +393,30 @@ def roles(gang: gangs.Gang | None) -> list[answer_types.Role]:
         answer_types.Role(name=role.name, count=role.count, asks=gang_messages.asks(role.request))
         for role in (gang.roles if gang else ())
     ]
+
+
+def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list[answer_types.KeptNode]:
+    """Return the nodes that are reserved for a gang, by name; `offset_s` is Unix time less the time of the loop."""
+    machine, now = loop.machine, loop.clock()
+    reserved, rows = machine.reservations.of(Purpose.STARVING).get(key), machine.scoring.topology.row
+    if reserved is None:
+        return []
+    nodes = []
+    for node in sorted(reserved.nodes & rows.keys()):
+        users = machine.held.on_node(rows[node])
+        free_at = max((machine.expected_end(holding, now) for holding in users), default=now)
+        names = [holding.gang.name for holding in users]
+        nodes.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))
+    return nodes
+
+
+def expected_start(key: str, loop: loop_views.LoopView, offset_s: float) -> answer_types.ExpectedStart | None:
+    """Return what was last forecast of a gang, if it still waits; `offset_s` is Unix time less the time of the loop."""
+    expected = loop.expected.get(key)
+    if expected is None or key not in loop.machine.queue.waiting:
+        return None
+    stamps = {name: stamp or "" for name, stamp in gang_placement.start_stamps(expected, offset_s).items()}
+    return answer_types.ExpectedStart(**stamps, text=expected.in_words(loop.clock()))
 
 
 def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[answer_types.Member]:

@@ -11,6 +11,7 @@ from functools import partial
 
 from scheduler.claims import device_assignment, needs
 from scheduler.cluster import fleet, taken_accelerators
+from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, manifest
 from scheduler.gang import capacity_search, decision_machine, effects, events
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
@@ -33,7 +34,7 @@ AGAIN = "/new_"
 """For the slash in the name of a gang that the machine has already; no object of the API has such a name."""
 
 
-class FleetChanged(RuntimeError):
+class FleetChanged(problems.Busy):
     """The fleet is another than the one that was asked about."""
 
 

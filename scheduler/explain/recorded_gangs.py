@@ -7,7 +7,6 @@ from pathlib import Path
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import answer_types, explain_gangs, history
 from scheduler.gang import events
-from scheduler.placement import placements
 from scheduler.record import gang_records
 from scheduler.workloads import observed_gangs, operators
 
@@ -87,7 +86,7 @@ def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Repl
         decision=0,
         decision_id=gang.decision_id,
         members=list(_members(record, folder)),
-        compared=_compared(placement),
+        compared=list(map(explain_gangs.candidate, placement.compared if placement else ())),
         passed_over=[],
         refusal=None,
         history=[entry for step in record.steps for entry in _entries(step)][-STEPS:],
@@ -106,10 +105,6 @@ def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_t
             for gpu in grant.gpus
         ]
         yield answer_types.Member(rank=rank, role=role.name, pod="", node=node, devices=held)
-
-
-def _compared(placement: placements.Placement | None) -> list[answer_types.Candidate]:
-    return [explain_gangs.candidate(each) for each in placement.compared] if placement is not None else []
 
 
 def _entries(step: gang_records.Step) -> Iterator[answer_types.Told]:

@@ -11,7 +11,7 @@ from starlette.routing import Route
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver import priorities, readable_namespaces
-from scheduler.common.http import extender_messages
+from scheduler.common.http import extender_messages, problems
 from scheduler.explain import (
     answer_types,
     explain_capacities,
@@ -179,12 +179,8 @@ class Explainer:
             places, with_pods = explainer.places(), explainer.loop.known.indexed.namespaces()
             try:
                 answer = await question.ask(asked)
-            except (explain_routes.NotFound, extender_messages.BadRequest, bad_input.BadInput) as error:
-                kind = (
-                    explain_routes.NotFound
-                    if isinstance(error, explain_routes.NotFound)
-                    else extender_messages.BadRequest
-                )
+            except (problems.NotFound, extender_messages.BadRequest, bad_input.BadInput) as error:
+                kind = problems.NotFound if isinstance(error, problems.NotFound) else extender_messages.BadRequest
                 await readable.learn_named(str(error), with_pods)
                 raise kind(readable.shown(str(error), places)) from error
             await readable.learn_named(msgspec.json.encode(answer).decode(), with_pods)
@@ -201,14 +197,14 @@ class Explainer:
         """
         loop = self.loop()
         if loop is None:
-            raise explain_routes.NotSynced("this replica is not synced with the API server yet; ask again in a second")
+            raise problems.NotSynced("this replica is not synced with the API server yet; ask again in a second")
         return explain_gangs.Explain(loop, self.identity, self.past, self._verdict, readable=asked.readable)
 
     def _verdict(self, pod: pods.Pod) -> explain_gangs.NodeVerdicts:
         """Return what the extender says of all nodes of the fleet."""
         loop, deciding = self.loop(), self.decisions()
         if loop is None or deciding is None:
-            raise explain_routes.NotSynced("this replica is not synced with the API server yet; ask again in a second")
+            raise problems.NotSynced("this replica is not synced with the API server yet; ask again in a second")
         names = [node.name for node in loop.machine.snapshot.topology.nodes]
         asked = extender_messages.Pod(metadata=extender_messages.Metadata(pod.name, pod.namespace, pod.uid))
         said = deciding.filter(asked, names)
@@ -227,10 +223,8 @@ class Explainer:
         explainer, words = self._explainer(asked), asked.words
         try:
             job = explainer.gang(words["namespace"], words["kind"], words["name"])
-        except explain_gangs.NoSuchObject as error:
+        except problems.NotFound as error:
             return await self._recorded(explainer, words, str(error))
-        except explain_gangs.Ambiguous as error:
-            raise extender_messages.BadRequest(str(error)) from error
         return await self._slow.run(job)
 
     async def _recorded(
@@ -239,46 +233,32 @@ class Explainer:
         """Return a gang that only the decision log knows."""
         journal, by = explainer.loop.journal, explainer.by()
         if not isinstance(journal, journals.Journal):
-            raise explain_routes.NotFound(problem)
+            raise problems.NotFound(problem)
         wanted = words["namespace"], words["kind"], words["name"]
         try:
             answer = await self._slow.run(lambda: recorded_gangs.explained(journal.folder, by, *wanted))
         except (gang_records.TooLong, OSError) as error:
-            raise explain_routes.NotFound(f"{problem}; {error}") from error
+            raise problems.NotFound(f"{problem}; {error}") from error
         if answer is None:
-            raise explain_routes.NotFound(problem)
+            raise problems.NotFound(problem)
         return answer
 
     async def _pod(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        try:
-            return self._explainer(asked).pod(asked.words["namespace"], asked.words["name"])
-        except explain_gangs.NoSuchObject as error:
-            raise explain_routes.NotFound(str(error)) from error
+        return self._explainer(asked).pod(asked.words["namespace"], asked.words["name"])
 
     async def _topology(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        try:
-            return explain_fleet.topology(self._explainer(asked), asked.words["under"], asked.numbers["depth"])
-        except explain_gangs.NoSuchObject as error:
-            raise explain_routes.NotFound(str(error)) from error
+        return explain_fleet.topology(self._explainer(asked), asked.words["under"], asked.numbers["depth"])
 
     async def _top(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         return explain_fleet.top(self._explainer(asked), asked.numbers["limit"])
 
     async def _whatif(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        read = await self._manifest(asked)
-        try:
-            trial = await self._trial(read, asked)
-            await self._slow.run(trial.search)
-            return trial.answer()
-        except explain_whatif.FleetChanged as error:
-            raise explain_routes.Busy(str(error)) from error
+        trial = await self._trial(asked)
+        await self._slow.run(trial.search)
+        return trial.answer()
 
     async def _capacity(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        read = await self._manifest(asked)
-        try:
-            trial = await self._trial(read, asked)
-        except explain_whatif.FleetChanged as error:
-            raise explain_routes.Busy(str(error)) from error
+        trial = await self._trial(asked)
         assert trial.machine is not None
         return await self._slow.run(explain_capacities.Count(trial, trial.machine, asked.numbers["replicas"]).answer)
 
@@ -293,8 +273,9 @@ class Explainer:
             await asked.readable.learn(known.indexed.namespaces())
         return read
 
-    async def _trial(self, read: manifest.Manifest, asked: explain_routes.ExplainRequest) -> explain_whatif.Trial:
+    async def _trial(self, asked: explain_routes.ExplainRequest) -> explain_whatif.Trial:
         """Read a question; labels of nodes that no pod asked for before are there after the control loop's next turn."""
+        read = await self._manifest(asked)
         for _ in range(TURNS):
             try:
                 return explain_whatif.trial(self._explainer(asked), read, asked.numbers["priority"])
@@ -311,7 +292,7 @@ def _require(readable: readable_namespaces.ReadableNamespaces, namespaces: Itera
     Forbidden
     """
     if closed := sorted(namespace for namespace in namespaces if namespace not in readable):
-        raise explain_routes.Forbidden(
+        raise problems.Forbidden(
             f"this needs the right to list gangplacements.muster.dev in namespace {', '.join(closed[:8])}"
         )
 

@@ -12,7 +12,6 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 
 import msgspec
-import structlog
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -20,6 +19,7 @@ from starlette.routing import Route
 from scheduler.common import bad_input
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.http import extender_messages, request_bodies
+from scheduler.common.http.problems import Busy, Forbidden, NotFound, NotSynced
 
 MAX_MANIFEST = 1024 * 1024
 """Bytes of a manifest."""
@@ -32,26 +32,8 @@ PROBLEM = "application/problem+json"
 READABLE = "muster.readable"
 """Who guards the routes puts here into the scope what tells the namespaces that the caller may read; all without."""
 
-log = structlog.get_logger()
-
 
 Result = TypeVar("Result")
-
-
-class NotFound(LookupError):
-    """There is no such object; the message names it and says where to look."""
-
-
-class NotSynced(RuntimeError):
-    """The state is not read yet."""
-
-
-class Busy(RuntimeError):
-    """Another question is being answered."""
-
-
-class Forbidden(PermissionError):
-    """The caller may not read this; the message names the right that is missing."""
 
 
 @dataclass(frozen=True, slots=True)

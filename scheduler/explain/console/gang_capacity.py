@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from scheduler.common.http import problems
 from scheduler.explain import explain_gangs, explain_whatif, manifest
 from scheduler.explain.console import console_types
 from scheduler.placement import placements
@@ -13,11 +14,11 @@ def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str)
 
     Raises
     ------
-    NoSuchObject, Ambiguous
+    NotFound, Ambiguous
     """
     tracked = explainer.find(namespace, kind, name)
     if tracked is None:
-        raise explain_gangs.NoSuchObject(f"{kind} {namespace}/{name}: no such gang runs or waits")
+        raise problems.NotFound(f"{kind} {namespace}/{name}: no such gang runs or waits")
     gang, machine = tracked.workload.gang, explainer.loop.machine
     by, key = explainer.by(), tracked.key
     if tracked.plan is not None or gang is None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from scheduler.common.http import problems
 from scheduler.explain import explain_fleet, explain_gangs, unavailable_gpus
 from scheduler.explain.console import console_types
 
@@ -11,7 +12,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
 
     Raises
     ------
-    NoSuchObject
+    NotFound
     """
     loop = explainer.loop
     machine, compiled = loop.machine, loop.compiled
@@ -19,7 +20,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
     row = topology.row.get(name)
     if row is None:
         why = compiled.rejected.get(name, "it has no such node, or the node has no devices of Muster")
-        raise explain_gangs.NoSuchObject(f"node {name} is not in the fleet: {why}")
+        raise problems.NotFound(f"node {name} is not in the fleet: {why}")
     unavailable = unavailable_gpus.of(compiled, snapshot)
     hardware = topology.nodes[row]
     taints: dict[str, list[str]] = {}

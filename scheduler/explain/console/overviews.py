@@ -5,6 +5,8 @@ from collections.abc import Sequence
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.explain import explain_fleet, explain_gangs, history, recorded_gangs
 from scheduler.explain.console import console_types
+from scheduler.model import gangs
+from scheduler.workloads import observed_gangs
 
 
 def overview(
@@ -73,33 +75,26 @@ def _ended(explainer: explain_gangs.Explain, recorded: Sequence[tuple[float, str
     last.sort(key=lambda pair: pair[0].at, reverse=True)
     known = there | {workload.identity.key for _, workload in last}
     earlier = {key: at for at, key in reversed(recorded) if key not in known and shows(key)}  # the last end of each
-    return [
-        console_types.EndedGang(
-            at=timestamp(entry.at.timestamp()),
-            namespace=workload.identity.namespace,
-            kind=workload.identity.kind,
-            name=workload.identity.name,
-            owner=workload.identity.owner,
-            tenant=workload.gang.tenant if workload.gang else "",
-            gpus=workload.gang.gpus if workload.gang else 0,
-            text=_place(explainer.past.of(workload.identity.key)),
-        )
-        for entry, workload in last
-    ] + [_recorded(at, key) for key, at in sorted(earlier.items(), key=lambda item: -item[1])]
+    remembered = [
+        _ended_gang(entry.at.timestamp(), each.identity, each.gang, _place(explainer.past.of(each.identity.key)))
+        for entry, each in last
+    ]
+    newest_first = sorted(earlier.items(), key=lambda item: -item[1])
+    return remembered + [_ended_gang(at, recorded_gangs.identity(key)) for key, at in newest_first]
 
 
-def _recorded(at: float, key: str) -> console_types.EndedGang:
-    """Return a gang of which only the decision log tells more."""
-    identity = recorded_gangs.identity(key)
+def _ended_gang(
+    at: float, identity: observed_gangs.Identity, gang: gangs.Gang | None = None, text: str = ""
+) -> console_types.EndedGang:
     return console_types.EndedGang(
         at=timestamp(at),
         namespace=identity.namespace,
         kind=identity.kind,
         name=identity.name,
         owner=identity.owner,
-        tenant="",
-        gpus=0,
-        text="",
+        tenant=gang.tenant if gang else "",
+        gpus=gang.gpus if gang else 0,
+        text=text,
     )
 
 

@@ -6,9 +6,10 @@ from dataclasses import dataclass, field
 
 import prometheus_client
 from prometheus_client import metrics_core, registry
+from prometheus_client.metrics_core import GaugeMetricFamily
 
 from scheduler.explain import unavailable_gpus
-from scheduler.service.loop import control_loop, verifiers
+from scheduler.service.loop import control_loop
 from scheduler.service.metrics import fleet, tenants, waste
 
 
@@ -34,28 +35,21 @@ class Cluster(registry.Collector):
         own.register(self)
 
     def collect(self) -> Iterator[metrics_core.Metric]:
-        began = time.perf_counter()
-        leader = metrics_core.GaugeMetricFamily("muster_leader", "1 for the replica that plans and writes, else 0.")
-        leader.add_metric([], int(self.leading()))
-        yield leader
-        term = metrics_core.GaugeMetricFamily("muster_term", "Number of the term that a leader leads in.")
-        left_out = metrics_core.GaugeMetricFamily(
-            "muster_rejected_nodes", "Nodes of the cluster that can't be planned on; the log names them."
+        began, loop, leads = time.perf_counter(), self.loop(), self.leading()
+        yield GaugeMetricFamily("muster_leader", "1 for the replica that plans and writes, else 0.", int(leads))
+        term = loop.executor.writer.term if loop is not None and leads else None
+        yield GaugeMetricFamily("muster_term", "Number of the term that a leader leads in.", term)
+        rejected = None if loop is None else len(loop.compiled.rejected)
+        yield GaugeMetricFamily(
+            "muster_rejected_nodes", "Nodes of the cluster that can't be planned on; the log names them.", rejected
         )
-        loop = self.loop()
-        if loop is not None:
-            if self.leading():
-                term.add_metric([], loop.executor.writer.term)
-            left_out.add_metric([], len(loop.compiled.rejected))
-        yield from (term, left_out)
         if loop is not None:
             yield from self._gauges(loop)
-        took = metrics_core.GaugeMetricFamily(
+        yield GaugeMetricFamily(
             "muster_scrape_duration_seconds",
             "Time in which these gauges were computed for this scrape; the loop stood still.",
+            time.perf_counter() - began,
         )
-        took.add_metric([], time.perf_counter() - began)
-        yield took
 
     def _gauges(self, loop: control_loop.ControlLoop) -> Iterator[metrics_core.Metric]:
         core = loop.machine
@@ -66,17 +60,13 @@ class Cluster(registry.Collector):
         yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from self._waste.families(core)
-        yield from _ownership(loop.verifier)
-
-
-def _ownership(verifying: verifiers.Verifier) -> Iterator[metrics_core.Metric]:
-    """Yield what the verifier sees."""
-    twice = metrics_core.GaugeMetricFamily(
-        "muster_shared_devices", "Devices that two claims hold though they can't share them; an Event names the claims."
-    )
-    twice.add_metric([], sum(map(len, verifying.standing.values())))
-    bare = metrics_core.GaugeMetricFamily(
-        "muster_unowned_devices", "Devices without the ownership taint, where all are said to be owned."
-    )
-    bare.add_metric([], sum(map(len, verifying.unowned.values())))
-    yield from (twice, bare)
+        yield GaugeMetricFamily(
+            "muster_shared_devices",
+            "Devices that two claims hold though they can't share them; an Event names the claims.",
+            sum(map(len, loop.verifier.standing.values())),
+        )
+        yield GaugeMetricFamily(
+            "muster_unowned_devices",
+            "Devices without the ownership taint, where all are said to be owned.",
+            sum(map(len, loop.verifier.unowned.values())),
+        )

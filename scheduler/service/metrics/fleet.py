@@ -1,5 +1,6 @@
-"""GPUs of the fleet by model and state, and the room that is left in one domain of each level."""
+"""GPUs of the fleet by model and state, and the capacity that is left in one domain of each level."""
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
@@ -8,6 +9,7 @@ from numpy.typing import NDArray
 from prometheus_client import metrics_core
 
 from scheduler.gang import holdings
+from scheduler.service.metrics.gauges import gauge
 from scheduler.snapshot import snapshots, topologies
 
 STATES = ("free", "partial", "used", "closed", "failed", "held_by_plugin", "held_by_driver")
@@ -44,10 +46,7 @@ class Models:
 
 def models(fleet: topologies.Topology) -> Models:
     """Return the models of a fleet, those beyond `MAX_MODELS` under one name."""
-    counts: dict[str, int] = {}
-    for node in fleet.nodes:
-        for gpu in node.gpus:
-            counts[gpu.model.name] = counts.get(gpu.model.name, 0) + 1
+    counts = Counter(gpu.model.name for node in fleet.nodes for gpu in node.gpus)
     most = sorted(counts, key=lambda name: (-counts[name], name))[:MAX_MODELS]
     names = (*sorted(most), OTHER) if len(counts) > len(most) else tuple(sorted(most))
     row = {name: i for i, name in enumerate(names)}
@@ -76,21 +75,18 @@ def families(
     elsewhere : mapping of state to ndarray of uint32, shape (N,), optional
         GPUs that other programs hold, as bits.
     """
-    states = metrics_core.GaugeMetricFamily(
-        "muster_gpus", "GPUs of the fleet by model and state; the states add up to all.", labels=["model", "state"]
-    )
     counts = by_state(snapshot, kinds, failed, elsewhere)
-    for model, row in zip(kinds.names, counts.tolist(), strict=True):
-        for name, value in zip(STATES, row, strict=True):
-            states.add_metric([model, name], value)
-    yield states
-    kept = metrics_core.GaugeMetricFamily(
-        "muster_reserved_gpus", "GPUs kept for gangs that are not confirmed yet; part of those used.", labels=["model"]
+    rows = ((kinds.names[model], STATES[state], int(count)) for (model, state), count in np.ndenumerate(counts))
+    yield gauge(
+        "muster_gpus", "GPUs of the fleet by model and state; the states add up to all.", ["model", "state"], rows
     )
-    for model, value in zip(kinds.names, reserved(kinds, held), strict=True):
-        kept.add_metric([model], value)
-    yield kept
-    yield from _rooms(snapshot, kinds)
+    yield gauge(
+        "muster_reserved_gpus",
+        "GPUs kept for gangs that are not confirmed yet; part of those used.",
+        ["model"],
+        zip(kinds.names, reserved(kinds, held), strict=True),
+    )
+    yield from _free_domains(snapshot, kinds)
 
 
 def by_state(
@@ -127,7 +123,7 @@ def reserved(kinds: Models, held: Iterable[holdings.Holding]) -> list[int]:
     return counts
 
 
-def _rooms(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metrics_core.Metric]:
+def _free_domains(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metrics_core.Metric]:
     """Yield, per level and model, the most free GPUs in one domain, and the domains that are wholly free."""
     tree = snapshot.topology.tree
     bits = np.arange(snapshot.topology.width, dtype=np.uint32)

@@ -9,12 +9,16 @@ from prometheus_client import metrics_core
 from scheduler.gang import decision_machine, holdings, queues, quotas
 from scheduler.lifecycle import tracked_gangs
 from scheduler.model import reasons
+from scheduler.service.metrics.gauges import gauge
 from scheduler.writer import gang_statuses
 
 MAX_TENANTS = 100
 """Tenants that have series of their own: those with the most GPUs, then with the most waiting gangs."""
 
 OTHER = "other"
+
+
+_STATISTICS = (("min", min), ("median", statistics.median), ("max", max))
 
 
 def tenants(core: decision_machine.Machine) -> Mapping[str, str]:
@@ -27,24 +31,16 @@ def tenants(core: decision_machine.Machine) -> Mapping[str, str]:
 
 
 def families(
-    core: decision_machine.Machine, followed_: Iterable[tracked_gangs.TrackedGang], now: float
+    core: decision_machine.Machine, tracked: Iterable[tracked_gangs.TrackedGang], now: float
 ) -> Iterator[metrics_core.Metric]:
     """Yield the gauges of gangs and tenants; `now` is on the machine's clock."""
     called = tenants(core)
-    yield _states(followed_)
+    states = Counter(map(gang_statuses.state, tracked))
+    rows = ((state.value, states[state]) for state in tracked_gangs.State)
+    yield gauge("muster_gangs", "Gangs that are followed, by how far they are.", ["state"], rows)
     yield from _waiting(core.queue.waiting.values(), called, now)
     yield from _running(core.held)
     yield from _shares(core, called)
-
-
-def _states(followed_: Iterable[tracked_gangs.TrackedGang]) -> metrics_core.Metric:
-    states = Counter(gang_statuses.state(gang) for gang in followed_)
-    family = metrics_core.GaugeMetricFamily(
-        "muster_gangs", "Gangs that are followed, by how far they are.", labels=["state"]
-    )
-    for state in tracked_gangs.State:
-        family.add_metric([state.value], states[state])
-    return family
 
 
 def _waiting(entries: Iterable[queues.Waiting], called: Mapping[str, str], now: float) -> Iterator[metrics_core.Metric]:
@@ -54,19 +50,12 @@ def _waiting(entries: Iterable[queues.Waiting], called: Mapping[str, str], now: 
         tenant, reason = called[entry.gang.tenant], entry.said or reasons.Reason.QUEUED
         counts[reason.value, tenant] += 1
         oldest[tenant] = max(oldest.get(tenant, 0.0), now - entry.since)
-    waiting = metrics_core.GaugeMetricFamily(
-        "muster_waiting_gangs",
-        "Gangs in the queue, by the latest reason and by tenant.",
-        labels=["reason", "tenant"],
+    rows = ((*labels, count) for labels, count in sorted(counts.items()))
+    yield gauge(
+        "muster_waiting_gangs", "Gangs in the queue, by the latest reason and by tenant.", ["reason", "tenant"], rows
     )
-    for labels, count in sorted(counts.items()):
-        waiting.add_metric(labels, count)
-    longest = metrics_core.GaugeMetricFamily(
-        "muster_oldest_wait_seconds", "How long the gang has waited that waits longest.", labels=["tenant"]
-    )
-    for tenant, seconds in sorted(oldest.items()):
-        longest.add_metric([tenant], max(0.0, seconds))
-    yield from (waiting, longest)
+    longest = sorted(oldest.items())
+    yield gauge("muster_oldest_wait_seconds", "How long the gang has waited that waits longest.", ["tenant"], longest)
 
 
 def _running(held: Iterable[holdings.Holding]) -> Iterator[metrics_core.Metric]:
@@ -77,22 +66,18 @@ def _running(held: Iterable[holdings.Holding]) -> Iterator[metrics_core.Metric]:
         counts[gang.placement.level] += 1
         if gang.placement.bandwidth_mb_s:
             bandwidths.setdefault(gang.placement.level, []).append(gang.placement.bandwidth_mb_s)
-    gangs = metrics_core.GaugeMetricFamily(
+    yield gauge(
         "muster_placed_gangs",
         "Gangs that hold devices, by the level of the tightest domain around them.",
-        labels=["level"],
+        ["level"],
+        sorted(counts.items()),
     )
-    for level, count in sorted(counts.items()):
-        gangs.add_metric([level], count)
-    bandwidth = metrics_core.GaugeMetricFamily(
+    yield gauge(
         "muster_predicted_bandwidth_bytes_per_second",
         "Bus bandwidth predicted for collectives of the gangs of two GPUs or more that hold devices.",
-        labels=["level", "statistic"],
+        ["level", "statistic"],
+        ((level, name, of(bandwidths[level]) * 1e6) for level in sorted(bandwidths) for name, of in _STATISTICS),
     )
-    for level, values in sorted(bandwidths.items()):
-        for name, value in (("min", min(values)), ("median", statistics.median(values)), ("max", max(values))):
-            bandwidth.add_metric([level, name], value * 1e6)
-    yield from (gangs, bandwidth)
 
 
 def _shares(core: decision_machine.Machine, called: Mapping[str, str]) -> Iterator[metrics_core.Metric]:
@@ -101,19 +86,11 @@ def _shares(core: decision_machine.Machine, called: Mapping[str, str]) -> Iterat
         if tenant in called:
             used[called[tenant]] += milli
     total = core.scoring.topology.total_gpus
-    gpus = metrics_core.GaugeMetricFamily(
-        "muster_tenant_gpus", "GPUs that the gangs of a tenant hold, as its quota counts them.", labels=["tenant"]
+    gpus = [(tenant, milli / quotas.WHOLE) for tenant, milli in sorted(used.items())]
+    yield gauge(
+        "muster_tenant_gpus", "GPUs that the gangs of a tenant hold, as its quota counts them.", ["tenant"], gpus
     )
-    share = metrics_core.GaugeMetricFamily(
-        "muster_tenant_share_ratio", "The same as a share of the fleet's GPUs.", labels=["tenant"]
-    )
-    nominal = metrics_core.GaugeMetricFamily(
-        "muster_tenant_quota_gpus", "Nominal quota of a tenant that has one.", labels=["tenant"]
-    )
-    for tenant, milli in sorted(used.items()):
-        gpus.add_metric([tenant], milli / quotas.WHOLE)
-        share.add_metric([tenant], milli / quotas.WHOLE / total if total else 0.0)
-    for tenant, quota in sorted(core.ledger.quotas.items()):
-        if called[tenant] != OTHER:
-            nominal.add_metric([tenant], quota.nominal)
-    yield from (gpus, share, nominal)
+    shares = ((tenant, count / total if total else 0.0) for tenant, count in gpus)
+    yield gauge("muster_tenant_share_ratio", "The same as a share of the fleet's GPUs.", ["tenant"], shares)
+    nominal = ((name, quota.nominal) for name, quota in sorted(core.ledger.quotas.items()) if called[name] != OTHER)
+    yield gauge("muster_tenant_quota_gpus", "Nominal quota of a tenant that has one.", ["tenant"], nominal)

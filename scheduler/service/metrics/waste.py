@@ -32,18 +32,15 @@ class Waste:
 
     def families(self, core: decision_machine.Machine) -> Iterator[metrics_core.Metric]:
         """Yield the gauges; without a target they have no samples."""
-        lost = metrics_core.GaugeMetricFamily(
-            "muster_fragmented_gpus", "Free GPUs that the average pod of the workload can't use."
+        gpus = self.gpus(core)
+        yield metrics_core.GaugeMetricFamily(
+            "muster_fragmented_gpus", "Free GPUs that the average pod of the workload can't use.", gpus
         )
-        share = metrics_core.GaugeMetricFamily(
-            "muster_fragmentation_ratio", "The same as a share of the GPUs on open nodes that have not failed."
+        usable = open_gpus(core.snapshot)
+        ratio = None if gpus is None else gpus / usable if usable else 0.0
+        yield metrics_core.GaugeMetricFamily(
+            "muster_fragmentation_ratio", "The same as a share of the GPUs on open nodes that have not failed.", ratio
         )
-        gpus, snapshot = self.gpus(core), core.snapshot
-        if gpus is not None:
-            up = open_gpus(snapshot)
-            lost.add_metric([], gpus)
-            share.add_metric([], gpus / up if up else 0.0)
-        yield from (lost, share)
 
     def gpus(self, core: decision_machine.Machine) -> float | None:
         """Return the fragmentation in GPUs, None without a target."""

@@ -2,13 +2,15 @@
 
 import functools
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 
 import prometheus_client
 from prometheus_client import metrics_core, registry
 
-from scheduler.cluster import mirror, world
+from scheduler.cluster import world
 from scheduler.common.apiserver import watch
+from scheduler.service.metrics.gauges import gauge
 
 
 class Watches(registry.Collector):
@@ -62,30 +64,18 @@ class Watches(registry.Collector):
         self._broken.clear()
 
     def collect(self) -> Iterator[metrics_core.Metric]:
-        age = metrics_core.GaugeMetricFamily(
+        known, now = self._known(), time.monotonic()
+        objects = {kind.name: len(known.store[kind.name]) for kind in known.store.kinds} if known else {}
+        unreadable = Counter(kind for kind, _ in known.store.unreadable) if known else Counter()
+        ages = ((kind, now - self._broken.get(kind, now)) for kind in objects)
+        yield gauge(
             "muster_mirror_age_seconds",
             "Time since the watch of a kind was interrupted, 0 while it is open.",
-            labels=["kind"],
+            ["kind"],
+            ages,
         )
-        objects = metrics_core.GaugeMetricFamily("muster_mirror_objects", "Objects known of a kind.", labels=["kind"])
-        unreadable = metrics_core.GaugeMetricFamily(
-            "muster_mirror_unreadable_objects", "Objects left out because they can't be read.", labels=["kind"]
+        yield gauge("muster_mirror_objects", "Objects known of a kind.", ["kind"], objects.items())
+        counts = ((kind, unreadable[kind]) for kind in objects)
+        yield gauge(
+            "muster_mirror_unreadable_objects", "Objects left out because they can't be read.", ["kind"], counts
         )
-        known = self._known()
-        if known is not None:
-            self._fill(known.store, age, objects, unreadable)
-        yield from (age, objects, unreadable)
-
-    def _fill(
-        self,
-        store: mirror.Mirror,
-        age: metrics_core.GaugeMetricFamily,
-        objects: metrics_core.GaugeMetricFamily,
-        unreadable: metrics_core.GaugeMetricFamily,
-    ) -> None:
-        now = time.monotonic()
-        left_out = [kind for kind, _ in store.unreadable]
-        for kind in store.kinds:
-            age.add_metric([kind.name], now - self._broken.get(kind.name, now))
-            objects.add_metric([kind.name], len(store[kind.name]))
-            unreadable.add_metric([kind.name], left_out.count(kind.name))

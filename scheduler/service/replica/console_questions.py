@@ -9,7 +9,6 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from scheduler.common.http import extender_messages
 from scheduler.explain import explain_gangs, loop_views
 from scheduler.explain.console import console_types, fleet_maps, gang_capacity, node_devices, overviews
 from scheduler.record import gang_records, journals
@@ -123,17 +122,10 @@ class Console:
             log.warning("the decision log can't be read", folder=str(folder), problem=str(error))
 
     async def _node(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        try:
-            return node_devices.node(self.explainer(asked), asked.words["name"], (await self.memory.latest()).used_mib)
-        except explain_gangs.NoSuchObject as error:
-            raise explain_routes.NotFound(str(error)) from error
+        return node_devices.node(self.explainer(asked), asked.words["name"], (await self.memory.latest()).used_mib)
 
     async def _room(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         words = asked.words
-        try:
-            job = gang_capacity.room(self.explainer(asked), words["namespace"], words["kind"], words["name"])
-        except explain_gangs.NoSuchObject as error:
-            raise explain_routes.NotFound(str(error)) from error
-        except explain_gangs.Ambiguous as error:
-            raise extender_messages.BadRequest(str(error)) from error
-        return await self.run(job)
+        return await self.run(
+            gang_capacity.room(self.explainer(asked), words["namespace"], words["kind"], words["name"])
+        )

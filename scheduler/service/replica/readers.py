@@ -21,6 +21,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.http import problems
 from scheduler.web import explain_routes
 
 Protected = Literal["nothing", "explain", "all"]
@@ -100,7 +101,7 @@ class Reader:
         try:
             answers = await asyncio.gather(*map(self.lists, unknown))
         except errors.FAILED as error:
-            raise explain_routes.NotSynced(_unchecked(error)) from error
+            raise problems.NotSynced(_unchecked(error)) from error
         until = time.monotonic() + KEPT_S
         new = dict(zip(unknown, answers, strict=True))
         self._kept |= {namespace: (until, answer) for namespace, answer in new.items()}
@@ -149,7 +150,7 @@ class Readers:
                 return reader
             verb = request.method.lower()
             answer = await self._once(f"{verb} {path} {token}", lambda: self._admitted(reader, verb, path))
-        except (*errors.FAILED, explain_routes.NotSynced) as error:
+        except (*errors.FAILED, problems.NotSynced) as error:
             return AccessProblem(503, _unchecked(error))
         if isinstance(answer, Reader):
             request.scope[explain_routes.READABLE] = answer.readable

@@ -12,10 +12,10 @@ from starlette import middleware
 
 from scheduler.cluster import webhook_lookup, world
 from scheduler.common.apiserver import client
-from scheduler.common.http import tls
+from scheduler.common.http import problems, tls
 from scheduler.service.config import Config
 from scheduler.service.replica import readers
-from scheduler.web import explain_routes, server, webhook
+from scheduler.web import server, webhook
 from scheduler.web.extender_api import extenders
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class Served:
         """
         known = self.known()
         if known is None:
-            raise explain_routes.NotSynced("this replica is not synced with the API server yet")
+            raise problems.NotSynced("this replica is not synced with the API server yet")
         yield from dict.fromkeys(identity.namespace for identity in known.gangs.heeded())
         yield from (name for _, name in known.store["namespaces"])
 
