@@ -122,7 +122,7 @@ def parse(file: str, text: str, error: type[bad_input.BadInput]) -> Document:
     kind = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     loader = kind(text)
     try:
-        if line := _too_deep(text, kind):
+        if line := too_deep(text, kind, MAX_DEPTH + 1):
             raise error(f"nested more than {MAX_DEPTH} levels deep", file=file, line=line)
         top = loader.get_single_node()
         if top is None:
@@ -141,15 +141,15 @@ def parse(file: str, text: str, error: type[bad_input.BadInput]) -> Document:
     return Document(file, value, reader.lines, error)
 
 
-def _too_deep(text: str, kind: Any) -> int:
-    """Return the line in which the nesting becomes too deep, 0 if it does not.
+def too_deep(text: str, kind: Any, most: int) -> int:
+    """Return the line in which the nesting exceeds `most` levels, 0 if it does not.
 
     Looked at before the document is composed: that recurses in C, and a deep enough document ends the process.
     """
     depth = 0
     for event in yaml.parse(text, kind):
         depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
-        if depth > MAX_DEPTH + 1:
+        if depth > most:
             return event.start_mark.line + 1 if event.start_mark else 1
     return 0
 

@@ -54,11 +54,6 @@ class GpuUse:
         return self.whole + self.shared + self.partitioned
 
 
-def failed_gpus(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> Masks:
-    """Return the GPUs of each node that have failed or that a taint keeps pods off, as bits, (N,)."""
-    return unavailable_gpus.of(compiled, snapshot).failed
-
-
 def use(
     snapshot: snapshots.Snapshot,
     failed_of: Masks | None = None,

@@ -3,6 +3,7 @@
 import copy
 import itertools
 import re
+from collections import ChainMap
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -15,6 +16,7 @@ from scheduler.cluster import fleet, mirror, mirrored_objects, unpinned_pods, wo
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.common.document import too_deep
 from scheduler.explain import manifest_fields
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import causes, node_admission, requests
@@ -160,23 +162,6 @@ def gangs(
     return asked
 
 
-@dataclass(frozen=True, slots=True)
-class Overlay(Mapping[mirror.Key, _Value]):
-    """What the manifest has, and below it what the cluster has."""
-
-    own: Mapping[mirror.Key, _Value]
-    below: Mapping[mirror.Key, _Value]
-
-    def __getitem__(self, key: mirror.Key) -> _Value:
-        return self.own[key] if key in self.own else self.below[key]
-
-    def __iter__(self) -> Iterator[mirror.Key]:
-        return iter({**self.below, **self.own})
-
-    def __len__(self) -> int:
-        return len({**self.below, **self.own})
-
-
 Job = Callable[[], Sequence[observed_gangs.ObservedGang]]
 
 
@@ -275,7 +260,9 @@ class _Reader:
 
     def _specs(self, pod: pods.Pod) -> Mapping[str, claims.Spec]:
         store, own = self.known.store, self.manifest
-        return pod_requests.asked(pod, Overlay(own.named, store["claims"]), Overlay(own.templates, store["templates"]))
+        named = ChainMap(own.named, store["claims"])  # type: ignore[arg-type]  # it is only read
+        templates = ChainMap(own.templates, store["templates"])  # type: ignore[arg-type]
+        return pod_requests.asked(pod, named, templates)
 
     def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
         """Return a gang of the latest job with the fleet's names of levels, and the rules between its pods."""
@@ -317,23 +304,12 @@ def _whole(where: str, workload: observed_gangs.ObservedGang) -> observed_gangs.
 
 def _documents(body: bytes) -> Iterator[Any]:
     loader, text = getattr(yaml, "CSafeLoader", yaml.SafeLoader), body.decode()
-    _check_depth(text, loader)
+    if too_deep(text, loader, MAX_DEPTH):
+        raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="take the nesting out")
     for document in yaml.load_all(text, loader):
         if document is not None:
             _measure(document)
             yield document
-
-
-def _check_depth(text: str, loader: Any) -> None:
-    """Refuse deep nesting before it is composed: that recurses in C, and a deep enough document ends the process."""
-    depth = 0
-    for event in yaml.parse(text, loader):
-        if isinstance(event, yaml.CollectionStartEvent):
-            depth += 1
-        elif isinstance(event, yaml.CollectionEndEvent):
-            depth -= 1
-        if depth > MAX_DEPTH:
-            raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="take the nesting out")
 
 
 def _measure(document: object) -> None:

@@ -42,8 +42,6 @@ TRIES = 6
 PATIENCE_S = 20.0
 PAUSES = backoffs.Backoff(0.1, 2.0, jitter=0.25)
 
-UNANSWERED = errors.UNANSWERED
-
 
 class Fenced(Exception):
     """This process does not lead any more."""

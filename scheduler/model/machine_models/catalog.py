@@ -82,8 +82,8 @@ def nvl72(rack: str, cluster_uuid: str, clique: int = 0) -> tuple[nodes.NodeTopo
     cluster_uuid, clique
         Identity of the NVLink fabric as NVML reports it; with the clique they make `Gpu.fabric_id` and the node label.
     """
-    fabric_id = f"{cluster_uuid}.{clique}"
-    return tuple(_tray("gb200-nvl72", f"{rack}-tray-{i:02d}", fabric_id) for i in range(TRAYS_PER_RACK))
+    tray = replace(_TRAY, fabric_id=f"{cluster_uuid}.{clique}")
+    return tuple(tray.build("gb200-nvl72", f"{rack}-tray-{i:02d}") for i in range(TRAYS_PER_RACK))
 
 
 def assume(machine: nodes.NodeTopology) -> nodes.NodeTopology:
@@ -102,11 +102,11 @@ def assume(machine: nodes.NodeTopology) -> nodes.NodeTopology:
 
 def _mesh(gpus: int, links: int) -> Links:
     """Return the same number of links between any two GPUs."""
-    return ((a, b, links) for a, b in combinations(range(gpus), 2))
+    return tuple((a, b, links) for a, b in combinations(range(gpus), 2))
 
 
 @dataclass(frozen=True, slots=True)
-class _Plan:
+class _Design:
     """How machines of one kind are built: the same for all but their names.
 
     `links` are pairs of GPUs with the number of NVLinks between them.
@@ -164,111 +164,60 @@ def _nvlinks(links: tuple[tuple[int, int, int], ...], gbps: float) -> tuple[node
     return tuple(nodes.NvLink(a, b, count, gbps) for a, b, count in links)
 
 
-def _dgx_1v(kind: str, name: str) -> nodes.NodeTopology:
-    """Two Xeon E5-2698 v4; hybrid cube mesh."""
-    links = layouts.DGX_1V_LINKS
-    return _Plan(gpu_models.V100_SXM2_32, layouts.DGX_1V, links=links, cpus=80, memory_gib=512).build(kind, name)
+# Two Xeon 8480C or 8570 with eight GPUs on an HGX board.
+_HGX = _Design(gpu_models.H100_SXM5_80, layouts.HGX_8, _mesh(8, 18), nvswitches=4, cpus=224, memory_gib=2048)
+# Four PCIe cards, two and two joined by NVLink bridges of twelve links.
+_PAIRS = _Design(gpu_models.A100_PCIE_80, layouts.PCIE_4, ((0, 1, 12), (2, 3, 12)), cpus=128, memory_gib=1024)
+# Compute tray of an NVL72 rack: two Grace CPUs with 72 cores and 480 GB each; the NVSwitches sit in other trays.
+_TRAY = _Design(
+    gpu_models.GB200_186,
+    layouts.GB200_TRAY,
+    _mesh(4, 18),
+    cpus=144,
+    memory_gib=894,
+    distances=((10, 40), (40, 10)),
+    fabric_id="00000000-0000-0000-0000-000000000000.0",
+    addressing="ATS",
+)
 
-
-def _dgx_2(kind: str, name: str) -> nodes.NodeTopology:
-    """Two Xeon Platinum 8168; all to all through twelve NVSwitches."""
-    mesh = _mesh(16, 6)
-    model = gpu_models.V100_SXM3_32
-    return _Plan(model, layouts.DGX_2, links=mesh, nvswitches=12, cpus=96, memory_gib=1536).build(kind, name)
-
-
-def _dgx_a100(kind: str, name: str) -> nodes.NodeTopology:
-    """Two EPYC 7742 with four NUMA nodes each; six NVSwitches."""
-    return _Plan(
+_DESIGNS = {
+    # Two Xeon E5-2698 v4; hybrid cube mesh.
+    "dgx-1v": _Design(gpu_models.V100_SXM2_32, layouts.DGX_1V, layouts.DGX_1V_LINKS, cpus=80, memory_gib=512),
+    # Two Xeon Platinum 8168; all to all through twelve NVSwitches.
+    "dgx-2": _Design(gpu_models.V100_SXM3_32, layouts.DGX_2, _mesh(16, 6), nvswitches=12, cpus=96, memory_gib=1536),
+    # Two EPYC 7742 with four NUMA nodes each.
+    "dgx-a100": _Design(
         gpu_models.A100_SXM4_80,
         layouts.DGX_A100,
-        links=_mesh(8, 12),
+        _mesh(8, 12),
         nvswitches=6,
         cpus=256,
         memory_gib=2048,
         distances=FOUR_PER_SOCKET,
         sockets=(0, 0, 0, 0, 1, 1, 1, 1),
-    ).build(kind, name)
-
-
-def _hgx(model: devices.GpuModel, nvswitches: int) -> Callable[[str, str], nodes.NodeTopology]:
-    """Two Xeon 8480C or 8570 with eight GPUs on an HGX board."""
-
-    def make(kind: str, name: str) -> nodes.NodeTopology:
-        mesh = _mesh(8, 18)
-        return _Plan(model, layouts.HGX_8, links=mesh, nvswitches=nvswitches, cpus=224, memory_gib=2048).build(
-            kind, name
-        )
-
-    return make
-
-
-def _hgx_h100_4(kind: str, name: str) -> nodes.NodeTopology:
-    """Four GPUs with six direct links between any two, no switch; two NUMA nodes per socket."""
-    distances = tuple(tuple(10 if a == b else 12 if a // 2 == b // 2 else 32 for b in range(4)) for a in range(4))
-    return _Plan(
+    ),
+    "hgx-h100": _HGX,
+    "hgx-h200": replace(_HGX, model=gpu_models.H200_SXM_141),
+    "hgx-b200": replace(_HGX, model=gpu_models.B200_SXM_180, nvswitches=2),
+    # Four GPUs with six direct links between any two, no switch; two NUMA nodes per socket.
+    "hgx-h100-4": _Design(
         gpu_models.H100_SXM5_80,
         layouts.HGX_H100_4,
-        links=_mesh(4, 6),
+        _mesh(4, 6),
         cpus=128,
         memory_gib=1024,
-        distances=distances,
+        distances=tuple(tuple(10 if a == b else 12 if a // 2 == b // 2 else 32 for b in range(4)) for a in range(4)),
         sockets=(0, 0, 1, 1),
-    ).build(kind, name)
-
-
-def _pcie_pairs(
-    model: devices.GpuModel, pairs: tuple[tuple[int, int], ...]
-) -> Callable[[str, str], nodes.NodeTopology]:
-    """Four PCIe cards, two and two joined by NVLink bridges of twelve links."""
-
-    def make(kind: str, name: str) -> nodes.NodeTopology:
-        links = tuple((a, b, 12) for a, b in pairs)
-        return _Plan(model, layouts.PCIE_4, links=links, cpus=128, memory_gib=1024).build(kind, name)
-
-    return make
-
-
-def _l40s(kind: str, name: str) -> nodes.NodeTopology:
-    """Eight PCIe cards without NVLink, two per switch."""
-    return _Plan(gpu_models.L40S, layouts.L40S_8, links=(), cpus=128, memory_gib=1024).build(kind, name)
-
-
-def _p4d(kind: str, name: str) -> nodes.NodeTopology:
-    """AWS p4d.24xlarge: 96 vCPU, 1152 GiB, one EFA for two GPUs."""
-    mesh = _mesh(8, 12)
-    return _Plan(gpu_models.A100_SXM4_40, layouts.P4D, links=mesh, nvswitches=6, cpus=96, memory_gib=1152).build(
-        kind, name
-    )
-
-
-def _tray(kind: str, name: str, fabric_id: str = "00000000-0000-0000-0000-000000000000.0") -> nodes.NodeTopology:
-    """Compute tray of an NVL72 rack: two Grace CPUs with 72 cores and 480 GB each; the NVSwitches sit in other trays."""
-    return _Plan(
-        gpu_models.GB200_186,
-        layouts.GB200_TRAY,
-        links=_mesh(4, 18),
-        cpus=144,
-        memory_gib=894,
-        distances=((10, 40), (40, 10)),
-        fabric_id=fabric_id,
-        addressing="ATS",
-    ).build(kind, name)
-
-
-KINDS: dict[str, Callable[[str, str], nodes.NodeTopology]] = {
-    "dgx-1v": _dgx_1v,
-    "dgx-2": _dgx_2,
-    "dgx-a100": _dgx_a100,
-    "hgx-h100": _hgx(gpu_models.H100_SXM5_80, 4),
-    "hgx-h200": _hgx(gpu_models.H200_SXM_141, 4),
-    "hgx-b200": _hgx(gpu_models.B200_SXM_180, 2),
-    "hgx-h100-4": _hgx_h100_4,
-    "a100-pcie-pairs": _pcie_pairs(gpu_models.A100_PCIE_80, ((0, 1), (2, 3))),
-    "a100-pcie-pairs-crossed": _pcie_pairs(gpu_models.A100_PCIE_80, ((0, 2), (1, 3))),
-    "h100-pcie-pairs": _pcie_pairs(gpu_models.H100_PCIE_80, ((0, 1), (2, 3))),
-    "l40s-8": _l40s,
-    "aws-p4d": _p4d,
-    "gb200-nvl72": _tray,
+    ),
+    "a100-pcie-pairs": _PAIRS,
+    "a100-pcie-pairs-crossed": replace(_PAIRS, links=((0, 2, 12), (1, 3, 12))),
+    "h100-pcie-pairs": replace(_PAIRS, model=gpu_models.H100_PCIE_80),
+    # Eight PCIe cards without NVLink, two per switch.
+    "l40s-8": _Design(gpu_models.L40S, layouts.L40S_8, cpus=128, memory_gib=1024),
+    # AWS p4d.24xlarge: one EFA for two GPUs.
+    "aws-p4d": _Design(gpu_models.A100_SXM4_40, layouts.P4D, _mesh(8, 12), nvswitches=6, cpus=96, memory_gib=1152),
+    "gb200-nvl72": _TRAY,
 }
+
+KINDS: dict[str, Callable[[str, str], nodes.NodeTopology]] = {kind: design.build for kind, design in _DESIGNS.items()}
 """Maker of every kind: takes the kind and the name of the node."""

@@ -18,10 +18,6 @@ Counts = device_capacity.Counts
 UNLIMITED = device_capacity.UNLIMITED
 ALL = device_capacity.ALL
 
-devices_that_fit = device_capacity.devices_that_fit
-partitions_that_fit = device_capacity.partitions_that_fit
-usable_gpus = device_capacity.usable_gpus
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Limit:
@@ -70,7 +66,7 @@ def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0
     part = slice(lo, hi)
     fit = np.minimum(snapshot.pods_free[part], UNLIMITED)
     if pod.kind is not requests.RequestKind.CPU:
-        np.minimum(fit, devices_that_fit(snapshot, pod, part), out=fit)
+        np.minimum(fit, device_capacity.devices_that_fit(snapshot, pod, part), out=fit)
     elif pod.admitted is not None:
         fit *= pod.eligible[part] > 0
     if pod.cpu_milli:
@@ -109,7 +105,7 @@ def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]
     up = snapshot.up
     if pod.kind is not requests.RequestKind.CPU:
         free = _devices_free(snapshot, pod) * up
-        yield Limit(_reason(pod), _unit(pod), _each(pod), free, devices_that_fit(snapshot, pod) * up)
+        yield Limit(_reason(pod), _unit(pod), _each(pod), free, device_capacity.devices_that_fit(snapshot, pod) * up)
     if pod.groups is not None:
         sets = device_capacity.sets_that_fit(snapshot, pod) * up
         yield Limit(reasons.Reason.SHAPE, device_capacity.spelled(pod), 1, sets.astype(np.int64), sets)
@@ -136,10 +132,10 @@ def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[
         case requests.RequestKind.WHOLE:
             return np.asarray(np.bitwise_count(snapshot.free_mask & pod.eligible), dtype=np.int64)
         case requests.RequestKind.SHARE:
-            milli = snapshot.gpu_free * usable_gpus(pod, snapshot.topology.width)
+            milli = snapshot.gpu_free * device_capacity.usable_gpus(pod, snapshot.topology.width)
             return np.asarray(milli.sum(axis=1, dtype=np.int64))
         case _:
-            return partitions_that_fit(snapshot, pod).astype(np.int64)
+            return device_capacity.partitions_that_fit(snapshot, pod).astype(np.int64)
 
 
 def _each(pod: demands.Demand) -> int:
