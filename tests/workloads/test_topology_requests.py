@@ -187,7 +187,7 @@ def test_a_tenant_is_the_pods_or_the_owners_or_the_namespaces() -> None:
     pods = bodies.jobset_pods("w", [0], 2)
     bare = bodies.Cluster(bodies.jobset(parts))
     assert _tenant(bare, pods) == "ml"
-    bare.items["Namespace", "", "ml"] = {"metadata": {"labels": {names.TENANT: "space"}}}
+    bare.objects.namespaces["ml"] = {names.TENANT: "space"}
     assert _tenant(bare, pods) == "space"
     owned = bodies.jobset(parts)
     owned["metadata"]["labels"] = {names.TENANT: "set"}

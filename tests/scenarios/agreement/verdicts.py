@@ -12,7 +12,7 @@ import orjson
 from scheduler.common.apiserver import client, paths
 from scheduler.kueue import admission_check, workload_gang
 from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.workloads import operators, well_known
 from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
 from tests.explain import questions
 from tests.scenarios.agreement import cases
@@ -131,7 +131,9 @@ class Site:
     asker: questions.Asker
 
     async def whatif(self) -> Verdict:
-        items = [self._owner(True)] if self.case.kind in workload_gang.OWNERS else list(self._pods(True, None))
+        items = (
+            [self._owner(True)] if self.case.kind in operators.registry().workloads else list(self._pods(True, None))
+        )
         status, _, body = await self.asker.raw("/explain/whatif", orjson.dumps({"kind": "List", "items": items}))
         answer = orjson.loads(body)
         if status == 400:

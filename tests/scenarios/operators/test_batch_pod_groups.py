@@ -147,11 +147,11 @@ def test_a_launcher_waits_for_its_group_only_where_that_is_read() -> None:
 
 @pytest.mark.parametrize(("least", "wanted"), [(3, "abh"), (4, "aabh"), (2, "ah")])
 def test_ray_starts_with_a_pod_of_each_worker_group_if_its_sum_covers_these(least: int, wanted: str) -> None:
-    def ray(name: str) -> pods.Pod:
+    def of_ray(name: str) -> pods.Pod:
         kind = "head" if name == "head" else "worker"
         return bodies.pod(name, labels={coscheduling.GROUP: "g", ray.GROUP: name[0], ray.NODE_TYPE: kind})
 
-    seen = bodies.Cluster(group(SIGS, {"minMember": least})).gang(*map(ray, ("a0", "a1", "a2", "b0", "head")))
+    seen = bodies.Cluster(group(SIGS, {"minMember": least})).gang(*map(of_ray, ("a0", "a1", "a2", "b0", "head")))
     assert needed(seen) == wanted
 
 
@@ -222,7 +222,7 @@ def test_a_queue_is_the_tenant_once_the_quotas_name_it(lived: Play, kind: str) -
         for name in ("a-0", "a-1"):
             make(town, name, marked(kind))
         await asyncio.sleep(10)
-        assert not started(town) and labelled_groups.QUEUE_REMEDY in said(town)
+        assert not started(town) and unread_keys.QUEUE_REMEDY in said(town)
         await allow(default=4, production=16)
         assert started(town) == "aa"
 

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 import scheduler
-from scheduler.messages import annotation_advice
-from scheduler.workloads import outlines
+from scheduler.workloads import operators, outlines
 from scheduler.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, group, marked, said, serve, started
 from tests.support import bodies, live, scenarios, towns
@@ -68,10 +67,12 @@ def test_labels_by_which_a_policy_finds_its_subgroups_are_read() -> None:
 
 
 def test_no_key_that_the_source_reads_is_called_unread() -> None:
-    key = re.compile(rf'"((?:[a-z.]+\.)?(?:{"|".join(annotation_advice.SCHEDULERS)})/(?!v\d)[\w.-]+)"')
+    schedulers = [each for each in operators.registry().schedulers if each.domain]
+    known = {key for each in schedulers for key in each.known_keys}
+    key = re.compile(rf'"((?:[a-z.]+\.)?(?:{"|".join(each.domain for each in schedulers)})/(?!v\d)[\w.-]+)"')
     read = {each for path in Path(scheduler.__file__).parent.rglob("*.py") for each in key.findall(path.read_text())}
     partly_read = {"gang.scheduling.koordinator.sh/network-topology-spec"}  # its Event depends on the value
-    assert len(read) > 20 and read - annotation_advice.KNOWN == partly_read
+    assert len(read) > 20 and read - known == partly_read
 
 
 def test_the_event_names_a_wish_on_a_pod_group_but_not_the_source_of_its_minimum(

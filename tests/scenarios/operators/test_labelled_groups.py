@@ -221,7 +221,7 @@ def test_the_head_of_an_incomplete_group_starts_only_if_it_may_be_the_one_that_m
 def test_jobs_that_an_older_release_started_apart_run_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(town: towns.Town) -> None:
         with monkeypatch.context() as older:
-            older.setattr(names, "COUNTED_GROUPS", ())
+            older.setattr(operators.registry(), "name_keys", [])
             job_in(town, "learner", 1, early(3))
             job_in(town, "actors", 2, early(3))
             await asyncio.sleep(10)
