@@ -1,4 +1,4 @@
-"""Former members of `TrackedGang`: timers that its phases hold today, and methods that only assigned a field."""
+"""Former members of `TrackedGang`: what its phases and its status hold today, and methods that only assigned a field."""
 
 import math
 from typing import Any
@@ -38,6 +38,30 @@ stale_since = _field("recovery", "below_minimum_since")
 grace_until = _field("recovery", "grace_until")
 driverless_since = _field("startup", "driverless_since")
 preparing_since = _field("startup", "preparing_since")
+said = _field("status", "message")
+said_of = _field("status", "message_pods")
+told_of_wait = _field("status", "wait_event_pods")
+follows_bound = _field("status", "tracks_startup")
+announced = _field("status", "announced")
+recorded = _field("status", "recorded")
+reason = _field("status", "reason")
+offer = _field("status", "offer")
+shown_at = _field("status", "conditions_at")
+avoided = _field("status", "avoided")
+tried_at = _field("status", "retry_at")
+growth = _field("status", "growth")
+
+
+def has_told_of_wait(gang: TrackedGang) -> None:
+    gang.status.wait_event_pods = frozenset(gang.uids)
+
+
+def has_said_of_bound(gang: TrackedGang) -> None:
+    gang.status.tracks_startup = bool(gang.status.message)
+
+
+def gives_reason(gang: TrackedGang, reason: str, offer: Any = None) -> None:
+    gang.status.reason, gang.status.offer = reason, offer
 
 
 def misses_pods(gang: TrackedGang, now: float) -> float:

@@ -305,7 +305,12 @@ class Explain:
             return tracked_gangs.State.RUNNING.value
         if gang.plan is None and not gang.workload.complete and not gang.workload.problem and not gang.reserver:
             return INCOMPLETE
-        if gang.state is tracked_gangs.State.RUNNING and gang.said and gang.plan and not gang.runs_in(gang.workload):
+        if (
+            gang.state is tracked_gangs.State.RUNNING
+            and gang.status.message
+            and gang.plan
+            and not gang.runs_in(gang.workload)
+        ):
             return tracked_gangs.State.WAITING.value if gang.workload.complete else INCOMPLETE  # its pods are lost
         return gang_statuses.state(gang).value
 
@@ -514,8 +519,8 @@ def _why(gang: tracked_gangs.TrackedGang) -> str:
     workload = gang.workload
     if gang.plan is not None:
         return gang_messages.planned(gang)
-    if workload.problem or gang.said:
-        return workload.problem or gang.said
+    if workload.problem or gang.status.message:
+        return workload.problem or gang.status.message
     if not workload.complete and not gang.reserver:
         return gang_messages.incomplete(gang)
     return f"devices are kept for it: {gang_messages.promised(gang)}" if gang.placement is not None else ""
@@ -562,7 +567,7 @@ def _pod_text(
     if not asks:
         return "it asks for none of Muster's devices: kube-scheduler places it alone"
     if gang is not None and gang.plan is not None and pod.gates:
-        return gang.workload.problem or gang.said or "its gang has a plan, in which this pod has no place yet"
+        return gang.workload.problem or gang.status.message or "its gang has a plan, in which this pod has no place yet"
     if gang is not None and pod.gates:
         return _why(gang) or "its gang waits for room"
     return ""

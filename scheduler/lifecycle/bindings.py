@@ -45,7 +45,7 @@ def watch(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
             yield from _Unbound(ctx, gang, gang.binding, waiting, now).step()
             return
         gang.runs()
-    elif gang.said and not gang.follows_bound:
+    elif gang.status.message and not gang.status.tracks_startup:
         return
     yield from driverless_pods.report_startup(ctx, gang, now)
 

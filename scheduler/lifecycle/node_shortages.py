@@ -46,15 +46,15 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
 def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, now: float) -> Step[None]:
     """Mark pods that have waited for nodes since some time, or wake the gang when it is time."""
     alone = len(ctx.members(gang.key)) == 1 and not gang.workload.missing
-    text = scheduler_signs.no_nodes(gang.said, alone)
+    text = scheduler_signs.no_nodes(gang.status.message, alone)
     stale = [pod for pod in gated if pod.unbound != text]
-    show_at = max(since + SHOW_S, gang.tried_at + patience.BEHIND_S)
+    show_at = max(since + SHOW_S, gang.status.retry_at + patience.BEHIND_S)
     if all(pod.unbound for pod in stale):
-        news = gang.lone and gang.about.reason is not gang.shown_reason
+        news = gang.lone and gang.status.about.reason is not gang.status.conditions_reason
         pause_s = min(SHOW_S, patience.BEHIND_S) if news else max(SHOW_S, RENEW_S * len(stale))
-        show_at = max(show_at, gang.shown_at + pause_s)
+        show_at = max(show_at, gang.status.conditions_at + pause_s)
     if stale and now >= show_at:
-        gang.shown_at, gang.shown_reason = now, gang.about.reason
-        yield SetCondition(stale, Condition.NO_NODE if alone else Condition.NO_NODES, gang.said)
+        gang.status.conditions_at, gang.status.conditions_reason = now, gang.status.about.reason
+        yield SetCondition(stale, Condition.NO_NODE if alone else Condition.NO_NODES, gang.status.message)
     elif stale:
         yield WakeAt(gang, show_at)

@@ -82,6 +82,48 @@ class MessageFacts:
 NO_FACTS = MessageFacts()
 
 
+@dataclass(slots=True)
+class Status:
+    """What was last reported about a gang, in its GangPlacement, in Events and on its pods.
+
+    Attributes
+    ----------
+    message, about, reason, offer
+        The last message, what it was made from, and what the GangPlacement has beside it.
+    message_pods : frozenset of str
+        UIDs of the pods that the gang had then: they have the Events, and may own the record.
+    wait_event_pods, announced : frozenset of str
+        UIDs of the pods that it had at its last Event about a wait, and of those whose start was announced in one.
+    tracks_startup : bool
+        Whether the message is about what keeps bound pods from running: it is renewed when these change.
+    recorded : bool
+        Whether the gang has a GangPlacement.
+    conditions_at, conditions_reason
+        When the conditions of its pods last showed autoscalers why it waits, and the reason of that refusal.
+    avoided : str
+        Which nodes are not tried for it now, and why; begins with a semicolon.
+    retry_at : float
+        When a node is tried again whose kubelet has refused it; 0 for none.
+    growth : str
+        Why Kueue got no capacity for more pods of it, "" if it has not asked since the gang was last complete.
+    """
+
+    message: str = ""
+    about: MessageFacts = NO_FACTS
+    reason: str = ""
+    offer: JsonDict | None = None
+    message_pods: frozenset[str] = frozenset()
+    wait_event_pods: frozenset[str] = frozenset()
+    announced: frozenset[str] = frozenset()
+    tracks_startup: bool = False
+    recorded: bool = False
+    conditions_at: float = -math.inf
+    conditions_reason: reasons.Reason | None = None
+    avoided: str = ""
+    retry_at: float = 0.0
+    growth: str = ""
+
+
 @dataclass(slots=True, eq=False)
 class TrackedGang:
     """One gang.
@@ -104,18 +146,6 @@ class TrackedGang:
         When Muster last began to delete its pods.
     failures : int
         Writes that failed since the last one that succeeded.
-    said : str
-        The last message about it in Events and status.
-    about : MessageFacts
-        What that message was made from.
-    shown_reason : Reason or None
-        Of the refusal that the conditions of its pods show to autoscalers.
-    said_of : frozenset of str
-        UIDs of the pods that it had then: they have the Events, and may own the record.
-    told_of_wait : frozenset of str
-        UIDs of the pods that it had at its last Event about a wait.
-    follows_bound : bool
-        Whether that message is about what keeps pods of its bound plan from running: it is renewed when these change.
     lone : bool
         Whether it is a single pod without a group, see `ObservedGang.lone`; kept when the pod is gone.
     renamed : bool
@@ -126,26 +156,14 @@ class TrackedGang:
         Whether it is rejected for a contradiction, or an object that does not exist: that can be mended.
     lacks : bool
         Whether it waits for a pod or a claim: one that it had, or any once it runs.
-    growth : str
-        Why Kueue got no room for more pods of it, "" if it did not ask for any since the gang had all its pods.
     ranked : tuple of str
         UIDs of the pods by rank, as in the machine's holding: a plan may not be written yet.
-    announced : frozenset of str
-        UIDs of the pods whose release was announced in an Event.
-    recorded : bool
-        Whether it has a GangPlacement.
     complete_at : float or None
         When all its pods and claims were there first; seconds since 1970.
     ran_together : frozenset of str
         Its pods, by UID, when all that were released last had their nodes.
     lacks_nodes_since : float or None
         Since when it waits for room that more nodes would give.
-    shown_at : float
-        When the conditions of its pods last got the reason why it waits.
-    avoided : str
-        Which nodes are not tried for it now, and why; begins with a semicolon.
-    tried_at : float
-        When a node is tried again that its kubelet closed for it; 0 for none.
     unwritten : bool
         Whether devices that the machine chose for new pods could not be written: they are asked for again.
     task : Task or None
@@ -156,8 +174,6 @@ class TrackedGang:
         Those for whose pods it has its devices; kept when they are gone.
     nodeless : frozenset of str
         UIDs of the pods that it has lost with their nodes, and that may come back with these.
-    reason, offer
-        What the status of its record has beside the last message.
     """
 
     workload: observed_gangs.ObservedGang
@@ -166,6 +182,7 @@ class TrackedGang:
     binding: gang_phases.Binding | None = None
     startup: gang_phases.Startup = field(default_factory=gang_phases.Startup)
     recovery: gang_phases.Recovery = field(default_factory=gang_phases.Recovery)
+    status: Status = field(default_factory=Status)
     state: State = State.NEW
     placement: placements.Placement | None = None
     plan: plans.Plan | None = None
@@ -174,32 +191,18 @@ class TrackedGang:
     reserver: str = ""
     evicted_at: float | None = None
     failures: int = 0
-    said: str = ""
-    about: MessageFacts = field(default=NO_FACTS, kw_only=True)
-    shown_reason: reasons.Reason | None = field(default=None, kw_only=True)
-    said_of: frozenset[str] = frozenset()
-    told_of_wait: frozenset[str] = frozenset()
-    follows_bound: bool = False
     lone: bool = False
     renamed: bool = False
     invalid: bool = False
     lacks: bool = False
-    growth: str = ""
     ranked: tuple[str, ...] = ()
-    announced: frozenset[str] = frozenset()
     stays_near: bool = field(default=True, init=False)
-    recorded: bool = False
     complete_at: float | None = None
     lacks_nodes_since: float | None = None
     task: WriteTask | None = None
     unwritten: bool = False
-    avoided: str = ""
-    tried_at: float = 0.0
     given_up: frozenset[str] = frozenset()
     owners: recreated_owners.Owners = field(default_factory=dict)
-    shown_at: float = -math.inf
-    reason: str = ""
-    offer: JsonDict | None = None
     promised: str = ""
     nodeless: frozenset[str] = frozenset()
     last_pod: Pod | None = None
@@ -300,9 +303,14 @@ class TrackedGang:
             self.renamed = replacements.is_renamed(workload)
             self.last_pod = workload.members[0].pod
         differs = not workload.complete or (workload.gang is not None and workload.gang != asked)
-        if self.plan is None and workload.members and self.said_of and self.said_of.isdisjoint(self.uids):
-            self.said_of, self.said, self.lacks, differs = frozenset(), "", True, True
-            self.about, self.follows_bound = NO_FACTS, False
+        if (
+            self.plan is None
+            and workload.members
+            and self.status.message_pods
+            and self.status.message_pods.isdisjoint(self.uids)
+        ):
+            self.status.message_pods, self.status.message, self.lacks, differs = frozenset(), "", True, True
+            self.status.about, self.status.tracks_startup = NO_FACTS, False
         if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
             self.reopen()
 
@@ -338,7 +346,7 @@ class TrackedGang:
     def regained(self) -> bool:
         """All pods and claims are there; return whether it waited for one."""
         lacked, self.lacks = self.lacks, False
-        self.growth = ""
+        self.status.growth = ""
         return lacked
 
     def reserved_by(self, workload_uid: str) -> None:
@@ -519,44 +527,36 @@ class TrackedGang:
             self.reopen()
         return plan
 
-    # What was said of it.
+    # What was reported.
 
-    def says(self, text: str, about: MessageFacts = NO_FACTS) -> bool:
+    def set_message(self, text: str, about: MessageFacts = NO_FACTS) -> bool:
         """Take the last message, "" if none holds any more; return whether it is another one than before."""
-        changed = self.said != text
+        changed = self.status.message != text
         if changed:
-            self.said, self.said_of, self.follows_bound = text, frozenset(self.uids), False
-            self.about = about
+            self.status.message, self.status.message_pods, self.status.tracks_startup = (
+                text,
+                frozenset(self.uids),
+                False,
+            )
+            self.status.about = about
         return changed
 
-    def has_told_of_wait(self) -> None:
-        """Its pods have got an Event that says why some of them wait."""
-        self.told_of_wait = frozenset(self.uids)
-
-    def waits_untold(self) -> bool:
+    def has_unreported_waiters(self) -> bool:
         """Return whether pods wait beside its plan, and all of them were made since it last got such an Event."""
         waiting = set(self.uids).difference(self.ranked)
-        return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.told_of_wait)
+        return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.status.wait_event_pods)
 
-    def has_said_of_bound(self) -> None:
-        """The last message, if there is one, is about what keeps pods of its bound plan from running."""
-        self.follows_bound = bool(self.said)
-
-    def gives_reason(self, reason: str, offer: JsonDict | None = None) -> None:
-        """Take what the status has beside the last message."""
-        self.reason, self.offer = reason, offer
-
-    def announces(self) -> bool:
+    def announce(self) -> bool:
         """All pods of the plan were released; return whether one of them is new since the last Event about that."""
-        before = self.announced
-        self.announced = frozenset(self.planned)
-        self.told_of_wait = self.announced  # the latest Event says nothing of pods that still wait
-        return not self.announced <= before
+        before = self.status.announced
+        self.status.announced = frozenset(self.planned)
+        self.status.wait_event_pods = self.status.announced  # the latest Event says nothing of pods that still wait
+        return not self.status.announced <= before
 
     def gets_record(self, grows: bool = False) -> bool:
         """Return whether the gang has a GangPlacement from now on: a single pod has one only if its gang `grows`."""
-        self.recorded |= grows or not self.lone
-        return self.recorded
+        self.status.recorded |= grows or not self.lone
+        return self.status.recorded
 
     def _plan(self, plan: plans.Plan, state: State) -> None:
         self.plan = plan

@@ -150,7 +150,7 @@ def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None 
 
 def planned(gang: tracked_gangs.TrackedGang) -> str:
     """Say where a gang is, or what was said of it since."""
-    return gang.said or where(gang)
+    return gang.status.message or where(gang)
 
 
 def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
@@ -348,13 +348,13 @@ def short(
         runs or (bool(member.pod.node) and not (member.pod.claims or member.pod.deleting))
         for runs, member in zip(run, workload.members, strict=True)
     ]
-    if gang.growth:
-        text = gang.growth
+    if gang.status.growth:
+        text = gang.status.growth
     elif workload.members and all(member.pod.deleting for member in workload.members):
         text = "all pods that are left of the gang are being deleted"
     elif workload.missing and bound and all(beside) and not lost:  # maybe for good: it was made smaller
         text = f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are made"
-    hint = cause or (unmade(gang) if lost and workload.missing and not gang.growth else "")
+    hint = cause or (unmade(gang) if lost and workload.missing and not gang.status.growth else "")
     return text + kept(gang, [name for name in lost if name not in nodeless], kept_s) + (hint and f"; {hint}")
 
 

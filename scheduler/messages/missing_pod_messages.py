@@ -37,7 +37,7 @@ def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> 
     """Say which pods a gang with a plan lacks, and why they do not come."""
     hint = held_up(ctx, gang) or _vain_replacements(ctx, gang, lost)
     text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang), hint)
-    full = used_quotas.Shortage() if gang.growth else used_quotas.shortage(ctx.view, gang.workload)
+    full = used_quotas.Shortage() if gang.status.growth else used_quotas.shortage(ctx.view, gang.workload)
     cause = full.text and f"; {used_quotas.advice(ctx.view, gang.workload, full)}"
     cause += ctx.overdue.text(gang.pods) + blocked_names(ctx, gang)
     waiting = unbound_pods.ungated(gang)

@@ -101,10 +101,10 @@ class GangReports:
 
     def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
         """The gang has not all its pods or claims yet; that is said at once only in place of its end, which is off."""
-        if gang.reason == ENDING and gang.says(RESUMED):
+        if gang.status.reason == ENDING and gang.set_message(RESUMED):
             self._write_status(gang, INCOMPLETE, RESUMED)
         else:
-            gang.says("")
+            gang.set_message("")
 
     def say_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
         """The pods wait in Kueue's queue, which is no cause for a warning."""
@@ -112,7 +112,7 @@ class GangReports:
 
     def say_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """The pods end in the time that they were given, as those of any job do: that is no Event."""
-        if gang.says(text):
+        if gang.set_message(text):
             self._write_status(gang, ENDING, text)
 
     def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
@@ -132,13 +132,13 @@ class GangReports:
         if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
             return
         text, about = _waiting(gang, rejection, closed)
-        before, word, reason = gang.about, rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
-        same = gang.reason == word and about.progress in ("", before.progress)
+        before, word, reason = gang.status.about, rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
+        same = gang.status.reason == word and about.progress in ("", before.progress)
         again = (
             gang.lone and before.reason is rejection.reason and not before.progress
         )  # it has no status with a reason
-        if same and gang.waits_untold():  # its new pods get an Event even if the words are the same
-            changed = gang.says(text, about)
+        if same and gang.has_unreported_waiters():  # its new pods get an Event even if the words are the same
+            changed = gang.set_message(text, about)
             self._record_seldom(gang, reason, word, text)
             if changed:
                 self._write_status(gang, word, text)
@@ -158,7 +158,7 @@ class GangReports:
         word, reason = rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
         if gang.lone and gang.plan is None and not gang.has_old_pods and _is_news(gang, text):
             self._say_seldom(gang, reason, word, text, about)
-        elif gang.says(text, about):
+        elif gang.set_message(text, about):
             self._write_status(gang, word, text)
             if self._quiet.get((gang.key, word)):  # the Event that is due has the newer words
                 self._record_seldom(gang, reason, word, text)
@@ -179,9 +179,9 @@ class GangReports:
             return
         text, about = _waiting(gang, rejection, f"; {gang_messages.offered(offer)}{closed}")
         about = replace(about, offer=gang_placement.offer(offer))
-        if not quiet and gang.about.offer is None:
+        if not quiet and gang.status.about.offer is None:
             self._say(gang, kubernetes_events.Reason.ROOM_OFFERED, rejection.reason.value, text, about)
-        elif gang.says(text, about):
+        elif gang.set_message(text, about):
             self._write_status(gang, rejection.reason.value, text)
 
     def say_expected(
@@ -190,7 +190,7 @@ class GangReports:
         """The gang is expected to start at another time than was said last; if `quiet`, only its status says so."""
         if not quiet:
             self._record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
-        if gang.recorded:
+        if gang.status.recorded:
             times = gang_placement.expected_start(expected, now)
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
@@ -198,7 +198,7 @@ class GangReports:
         """Nothing tells any more when the gang starts; unless `quiet`, an Event takes back what the last one said."""
         if not quiet:
             self._record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
-        if gang.recorded:
+        if gang.status.recorded:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
@@ -232,13 +232,13 @@ class GangReports:
     def say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
         """All pods are bound: what was said before does not hold any more."""
         behind = self.writer.records.behind
-        if gang.says("") or gang.key in behind:
+        if gang.set_message("") or gang.key in behind:
             behind.discard(gang.key)
             self._remark(gang, "", "")
 
     def record_again(self, gang: tracked_gangs.TrackedGang) -> None:
         """The pods run on under another owner: the record goes with the one before."""
-        if gang.recorded:
+        if gang.status.recorded:
             plan = gang.plan
             self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
 
@@ -260,7 +260,7 @@ class GangReports:
         about: MessageFacts = NO_FACTS,
     ) -> None:
         """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word."""
-        if gang.says(text, about):
+        if gang.set_message(text, about):
             self._record_seldom(gang, reason, word, text)
             self._write_status(gang, word, text)
 
@@ -279,13 +279,13 @@ class GangReports:
         """Record the deferred Event if it still holds. When a gang stops running, its status follows only after a while."""
         if deferred := self._quiet.pop((key, word), None):
             gang, reason, text, ran = deferred
-            if gang.said == text and (_runs(gang) or not ran):
+            if gang.status.message == text and (_runs(gang) or not ran):
                 self._record_seldom(gang, reason, word, text)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
         """Kueue asked whether a gang that runs has room for more pods."""
         text = gang_messages.grows(gang, more, refusal)
-        gang.growth = text if refusal else ""
+        gang.status.growth = text if refusal else ""
         if refusal is not None:
             gang.lacks = True
             about = MessageFacts(status=gang_messages.grows(gang, more, refusal, named=False))
@@ -297,7 +297,7 @@ class GangReports:
         """The gang has devices that are not published now; its record has the plan of an earlier leader, which stays."""
         state = "runs" if any(member.pod.node for member in gang.workload.members) else "has its devices"
         text = f"the gang {state}; Muster looks after it again when node {node} publishes its devices"
-        if not gang.says(text):
+        if not gang.set_message(text):
             return
         log.warning("a gang is not adopted yet: devices of it are not published", gang=gang.key, node=node)
         self._record(gang, kubernetes_events.Reason.GANG_INCOMPLETE, text)
@@ -308,7 +308,7 @@ class GangReports:
         """The gang has devices that its pods can't get yet; if `quiet`, only its status says so."""
         self.lacking.add(gang.key)
         text = f"{KEPT}{obstacle}"
-        if gang.says(text):
+        if gang.set_message(text):
             self._write_status(gang, "Reserved", text)
             if not quiet:
                 self.record_reserved(gang, obstacle)
@@ -323,8 +323,8 @@ class GangReports:
 
     def say_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
         """Kueue was told that there is no room, and has not asked since; its Workload says why."""
-        text = f"waits until Kueue asks for room again, see its Workload; the last answer was {gang.said}"
-        gang.says(text)
+        text = f"waits until Kueue asks for room again, see its Workload; the last answer was {gang.status.message}"
+        gang.set_message(text)
         self._write_status(gang, "WaitsForKueue", text)
 
     async def say_occupied(
@@ -335,7 +335,7 @@ class GangReports:
         If `quiet`, only its status says so.
         """
         text = f"waiting: {problem}"
-        if not gang.says(text):
+        if not gang.set_message(text):
             return
         if not quiet:
             self._record(gang, kubernetes_events.Reason.GANG_WAITING, text)
@@ -367,7 +367,7 @@ class GangReports:
         about: MessageFacts = NO_FACTS,
     ) -> None:
         """Record an Event and write the status of the GangPlacement, unless the same was said last."""
-        if gang.says(text, about):
+        if gang.set_message(text, about):
             self._record(gang, reason, text)
             self._write_status(gang, word, text)
 
@@ -382,7 +382,7 @@ class GangReports:
         """Say something, with no Event where only numbers differ: they change with time, and with every node."""
         if _is_news(gang, text):
             self._say(gang, reason, word, text, about)
-        elif gang.says(text, about):
+        elif gang.set_message(text, about):
             self._write_status(gang, word, text)
 
     def _write_status(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
@@ -393,23 +393,23 @@ class GangReports:
         if gang.lone:
             return
         gang.gets_record()
-        message, offer = gang_statuses.message(gang), gang.about.offer
-        gang.gives_reason(word, offer)
+        message, offer = gang_statuses.message(gang), gang.status.about.offer
+        gang.status.reason, gang.status.offer = word, offer
         phase = gang_statuses.phase(gang)
         self._until_written(
             f"say {gang.key}",
             lambda: self.writer.records.say(gang.workload, phase, word, message, offer),
-            lambda: gang.said == text and gang.plan is None,
+            lambda: gang.status.message == text and gang.plan is None,
         )
 
     def _remark(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
         """Write the status of a gang whose plan stands."""
-        gang.gives_reason(word)
-        if gang.recorded:
+        gang.status.reason, gang.status.offer = word, None
+        if gang.status.recorded:
             phase, plan, message = gang_statuses.phase(gang), gang.plan, gang_statuses.message(gang)
 
             def holds() -> bool:
-                return gang.said == text and gang.plan is plan
+                return gang.status.message == text and gang.plan is plan
 
             async def remark() -> None:
                 if not await self.writer.records.remark(gang.workload.identity, phase, word, message) and holds():
@@ -430,7 +430,7 @@ class GangReports:
         if not self.writer.leads():
             return
         if reason in (kubernetes_events.Reason.GANG_WAITING, kubernetes_events.Reason.ROOM_OFFERED):
-            gang.has_told_of_wait()
+            gang.status.wait_event_pods = frozenset(gang.uids)
         workload = gang.workload
         members = [member.pod for member in workload.members]
         members += shared_claims.all_followers(workload, self.known) if len(members) < PODS_WITH_EVENTS else ()
@@ -490,11 +490,13 @@ def _runs(gang: tracked_gangs.TrackedGang) -> bool:
 
 
 def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
-    return NUMBERS.sub("", text) != NUMBERS.sub("", gang.said)
+    return NUMBERS.sub("", text) != NUMBERS.sub("", gang.status.message)
 
 
 def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> tuple[str, MessageFacts]:
-    return _refused(rejection, gang_messages.running(gang), f"{gang.avoided}{closed}{gang_messages.older_pods(gang)}")
+    return _refused(
+        rejection, gang_messages.running(gang), f"{gang.status.avoided}{closed}{gang_messages.older_pods(gang)}"
+    )
 
 
 def _refused(rejection: reasons.Rejection, progress: str, after: str) -> tuple[str, MessageFacts]:
@@ -505,5 +507,5 @@ def _refused(rejection: reasons.Rejection, progress: str, after: str) -> tuple[s
 
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:
     """Return whether room would not start a gang: it was evicted for good, or its status names what it still lacks."""
-    named = not gang.workload.complete and gang.reason in (INCOMPLETE, ENDING) and bool(gang.said)
+    named = not gang.workload.complete and gang.status.reason in (INCOMPLETE, ENDING) and bool(gang.status.message)
     return (gang.left or named) and gang.plan is None and not gang.reserver

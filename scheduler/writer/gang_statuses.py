@@ -18,21 +18,21 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
     if gang.state is tracked_gangs.State.REJECTED:
         # Pods run on whose DeviceClass is deleted, for example; the reason says what is wrong.
         nodes = [member.pod.node for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
-        runs = bool(nodes) and all(nodes) and gang.recorded and bool(gang.workload.problem)
+        runs = bool(nodes) and all(nodes) and gang.status.recorded and bool(gang.workload.problem)
         return gang_placement.Phase.RUNNING if runs else gang_placement.Phase(state(gang).value)
     if gang.state is tracked_gangs.State.WRITING:
         return gang_placement.Phase.ALLOCATING
-    if gang.said and gang.reason == gang_placement.NOT_STARTED:
+    if gang.status.message and gang.status.reason == gang_placement.NOT_STARTED:
         return gang_placement.Phase.WAITING
-    if gang.said and gang.reason == gang_placement.NOT_BOUND and _lacks_binding(gang):
+    if gang.status.message and gang.status.reason == gang_placement.NOT_BOUND and _lacks_binding(gang):
         return gang_placement.Phase.WAITING
-    runs = gang.reason == HIDDEN if gang.plan is None else not gang.said or gang.runs_in(gang.workload)
+    runs = gang.status.reason == HIDDEN if gang.plan is None else not gang.status.message or gang.runs_in(gang.workload)
     return gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
 
 
 def message(gang: tracked_gangs.TrackedGang) -> str:
     """Return the last message about a gang as its status has it."""
-    return gang.about.status or gang.said
+    return gang.status.about.status or gang.status.message
 
 
 def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
@@ -51,6 +51,8 @@ async def write_again(records: placement_writer.PlacementWriter, gang: tracked_g
         return
     if gang.plan is not None:
         record = await records.write(gang.workload, gang.plan)
-        await records.update_status(record, phase(gang), gang.reason if gang.said else "", message(gang))
-    elif gang.said:
-        await records.say(gang.workload, phase(gang), gang.reason, message(gang), gang.offer)
+        await records.update_status(
+            record, phase(gang), gang.status.reason if gang.status.message else "", message(gang)
+        )
+    elif gang.status.message:
+        await records.say(gang.workload, phase(gang), gang.status.reason, message(gang), gang.status.offer)

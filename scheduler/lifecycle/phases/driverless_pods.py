@@ -27,7 +27,7 @@ def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield obstacle
     elif not (yield from pending_followers.report(ctx, gang, now)):
         yield Report(gang, Topic.BOUND)
-    gang.has_said_of_bound()
+    gang.status.tracks_startup = bool(gang.status.message)
 
 
 def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:

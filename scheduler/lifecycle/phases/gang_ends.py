@@ -54,7 +54,7 @@ def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) 
     ctx.room_appeared = True
     yield Decide(event(gang.key))
     if not keep_record or gang.key not in ctx.declined:
-        gang.says("")  # an Event that was put off must not come any more
+        gang.set_message("")  # an Event that was put off must not come any more
     if not keep_record:
         yield Do(Task.DELETE_RECORD, gang)
 

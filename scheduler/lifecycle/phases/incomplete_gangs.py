@@ -117,7 +117,7 @@ def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -
     if not gang.workload.missing and all(names.GATE in pod.gates and not pod.deleting for pod in gang.pods):
         report_at = min(report_at, max(since, _newest_created_at(ctx, gang, now, math.inf)) + patience.SAY_S)
     # The status of an earlier leader may name devices that only it has reserved.
-    if now >= report_at or ctx.places.is_inherited(gang.key) or (gang.left and gang.recorded):
+    if now >= report_at or ctx.places.is_inherited(gang.key) or (gang.left and gang.status.recorded):
         yield from _report(ctx, gang, now)
         return
     if not soon:

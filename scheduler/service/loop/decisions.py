@@ -169,7 +169,7 @@ class Decisions(context.Context):
             refusal=refusal,
             planned=gang.plan is not None,
             for_kueue=bool(gang.reserver),
-            avoids_nodes=bool(gang.avoided),
+            avoids_nodes=bool(gang.status.avoided),
             companions=self.view.companions(gang.workload),
             budgets=stale_gangs.budgets_against_restart(self, gang, gang.workload),
             reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},

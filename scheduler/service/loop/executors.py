@@ -179,11 +179,11 @@ class Executor(gang_reports.GangReports):
 
     def released(self, gang: tracked_gangs.TrackedGang) -> None:
         """All pods of the gang were released; a gang that only became smaller gets no Event."""
-        gang.says("")
+        gang.set_message("")
         self.observer.written(gang)
         if gang.promised:
             self.reword(gang.promised, gang_messages.promised(gang))
-        if gang.announces():
+        if gang.announce():
             sharing = len(shared_claims.all_followers(gang.workload, self.known))
             identity = gang.workload.identity
             grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
@@ -241,7 +241,7 @@ class Executor(gang_reports.GangReports):
         self.staying.discard(gang.key)
         if gang.task is not None and not gang.task.done():
             gang.task.cancel()
-        if gang.recorded or not gang.lone:
+        if gang.status.recorded or not gang.lone:
             self._later(f"finish {gang.key}", self.writer.records.finish(gang.workload))
 
     def reserved(self, gang: tracked_gangs.TrackedGang, more: int = 0) -> None:
@@ -510,13 +510,15 @@ class Executor(gang_reports.GangReports):
         grows, said = any(pod.uid in ran for pod in new.pods), ""
         try:
             soon_s = patience.LOOK_S if devices_free.is_held_long(self.known, new) else patience.SAY_S
-            if gang.said and gang.recorded and soon_s > patience.LOOK_S:  # its status names what it lacks no more
+            if (
+                gang.status.message and gang.status.recorded and soon_s > patience.LOOK_S
+            ):  # its status names what it lacks no more
                 soon_s -= patience.LOOK_S
                 try:
                     return await devices_free.wait(self.known, new, patience.LOOK_S)
                 except TimeoutError as early:
                     await self.say_occupied(gang, str(early), grows, quiet=True)
-                    gang.says("")  # the same words get their Event if the wait lasts
+                    gang.set_message("")  # the same words get their Event if the wait lasts
             await devices_free.wait(self.known, new, soon_s)
         except TimeoutError as problem:
             await self.say_occupied(gang, str(problem), grows)

@@ -153,7 +153,9 @@ class GangSync:
             for gang in self.core.registry.stages(key) if key not in changed else ():
                 gang.workload = gang.workload.with_progress(started)
                 # A pod whose devices were prepared starts without their driver. One that has lost its sandbox needs it again.
-                if gang.follows_bound or any(pod.unprepared and pod.phase != "Pending" for pod in started.values()):
+                if gang.status.tracks_startup or any(
+                    pod.unprepared and pod.phase != "Pending" for pod in started.values()
+                ):
                     self.core.registry.look_again(gang)
                 self.core.budgets.update_gang(gang, now)
 

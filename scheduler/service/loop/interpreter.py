@@ -152,7 +152,7 @@ def _report(core: Decisions, report: Report) -> None:
         case Topic.CLASS_UNPUBLISHED:
             executor.say_unpublished(gang, text)
             if gang.reserver:
-                core.answer(gang, reservation_answer.Wait(gang.said))
+                core.answer(gang, reservation_answer.Wait(gang.status.message))
         case Topic.RESERVED_FOR_KUEUE:
             executor.reserved(gang)
         case Topic.RESERVATION_EXPIRED:

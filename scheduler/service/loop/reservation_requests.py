@@ -114,7 +114,7 @@ class ReservationRequests:
         """Have a gang say no more that it has no room to grow: no change of its pods may follow."""
         gang = self.core.registry.gangs.get(key)
         if self._growing.pop(key, "") and gang is not None:
-            gang.growth = ""
+            gang.status.growth = ""
             self.core.registry.look_again(gang)
 
     def answer(self, now: float) -> None:
@@ -250,7 +250,7 @@ class ReservationRequests:
             self.core.executor.say_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver
-                self.core.executor.answer(reserver, reservation_answer.Wait(gang.growth, soon=refusal.ends_soon))
+                self.core.executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.ends_soon))
                 return
         self._end_growth(gang.key)
         gang.reserved_by(reserver)

@@ -96,7 +96,7 @@ class Forecasts(observers.Listener):
         entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
         if entry is None or entry.number != number:
             return False
-        refusal = gang.about.refusal if gang else None
+        refusal = gang.status.about.refusal if gang else None
         return not (gang and gang.left) and not (refusal and causes.TOO_FEW_NODES in refusal.causes)
 
     def _ending(self) -> dict[str, float]:

@@ -59,7 +59,9 @@ async def restore(
     for key in sorted(tracked.keys() - recorded):
         gang = tracked.get(key)
         try:
-            lost = gang is not None and gang.recorded and await writer.records.read(gang.workload.identity) is None
+            lost = (
+                gang is not None and gang.status.recorded and await writer.records.read(gang.workload.identity) is None
+            )
             if lost and gang is not None and tracked.get(key) is gang:
                 await gang_statuses.write_again(writer.records, gang)
         except FAILED as error:
