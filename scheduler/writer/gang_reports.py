@@ -17,13 +17,14 @@ from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
-from scheduler.messages import annotation_advice, gang_messages, inference_pools, level_advice, refusal_messages
+from scheduler.messages import annotation_advice, gang_messages, level_advice, refusal_messages
 from scheduler.model import names, reasons
 from scheduler.writer import (
     event_recorder,
     fenced_client,
     gang_placement,
     gang_statuses,
+    inference_pools,
     kubernetes_events,
     plan_writer,
 )

@@ -8,11 +8,11 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.lifecycle import patience
-from scheduler.messages import inference_pools
 from scheduler.objects import pods
 from scheduler.service.loop import control_loop
 from scheduler.workloads import recognition
 from scheduler.workloads.operators import jobs
+from scheduler.writer import inference_pools
 from tests.patience import until
 from tests.support import bodies, live
 from tests.support.cluster_pods import labelled
