@@ -78,7 +78,7 @@ def test_the_architecture_page_names_every_folder() -> None:
     programs = ("scheduler", "dra_driver", "simulator", "muster_gateway")
     tracked = subprocess.run(["git", "ls-files", *programs], cwd=ROOT, capture_output=True, check=True, text=True)
     folders = {"/".join(path.split("/")[:depth]) for path in tracked.stdout.split() for depth in (2, 3)}
-    grouped = {"scheduler/kube", "scheduler/placement"}  # their folders have tables of their own
+    grouped = {"scheduler/placement"}  # its folders have a table of their own
     wanted = {
         name
         for name in folders
