@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import logging
 import signal
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -27,6 +25,7 @@ from dra_driver.metrics import driver_metrics, users, work
 from dra_driver.probe import probes
 from dra_driver.publish import publish_locks
 from scheduler.common.apiserver import client
+from scheduler.common.telemetry import logs
 from scheduler.model import nodes
 
 log = structlog.get_logger()
@@ -285,16 +284,4 @@ def _signals() -> Iterator[asyncio.Event]:
 
 def set_up_logs(level: str) -> None:
     """Write one JSON object for each record to the standard error."""
-    structlog.configure(
-        processors=[
-            structlog.contextvars.merge_contextvars,
-            structlog.processors.add_log_level,
-            structlog.processors.format_exc_info,
-            structlog.processors.TimeStamper(fmt="iso", utc=True),
-            structlog.processors.JSONRenderer(
-                serializer=lambda record, **_: orjson.dumps(record, default=str).decode()
-            ),
-        ],
-        wrapper_class=structlog.make_filtering_bound_logger(logging.getLevelNamesMapping()[level.upper()]),
-        logger_factory=structlog.PrintLoggerFactory(sys.stderr),
-    )
+    logs.to_stderr(level, lambda record, **_: orjson.dumps(record, default=str).decode())

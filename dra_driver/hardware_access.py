@@ -19,6 +19,7 @@ from dra_driver.containers import cdi_files
 from dra_driver.devices import inventories
 from dra_driver.health import watcher
 from dra_driver.probe import late, probes
+from scheduler.common.tasks import wait_for_event
 
 CHECK_S = 1.0
 """Between two looks at the checkpoint in stand-by; during an upgrade another instance of the driver changes it too."""
@@ -73,8 +74,7 @@ class HardwareAccess:
     async def decision(self) -> ownership.Ownership:
         """Return who owns the node; after a takeover, wait for the first discovery, which has a time limit."""
         if not (await self._observer.decision()).stands_by and not self._open.is_set():
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._open.wait(), inventories.FIRST_S)
+            await wait_for_event(self._open, inventories.FIRST_S)
         return self._observer.current
 
     async def run(self, discover_s: float, opened: Callable[[], None]) -> None:
@@ -95,8 +95,7 @@ class HardwareAccess:
     async def _until(self, *, needed: bool) -> None:
         while (not self._observer.current.stands_by or self._has_claims()) != needed:
             self._news.clear()
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._news.wait(), CHECK_S if self._observer.current.stands_by else None)
+            await wait_for_event(self._news, CHECK_S if self._observer.current.stands_by else None)
 
     async def _resume(self) -> None:
         log.info("opening the GPUs")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -13,6 +12,7 @@ from dra_driver import ownership
 from dra_driver.claim_lifecycle import claim_owner, lasting_conditions, mig_owner
 from dra_driver.device_sharing import mig_instances
 from dra_driver.publish import publisher
+from scheduler.common.tasks import wait_for_event
 from scheduler.model import claims, devices, nodes
 
 FOREIGN_MIG = {"key": "muster.dev/foreign-mig-instance", "effect": "NoSchedule"}
@@ -85,8 +85,7 @@ class Offers:
                 else:
                     await asyncio.gather(*(self._list(gpu, foreign) for gpu in self._in_mig_mode()))
                 self._offer()
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self._search.wait(), self._every_s)
+                await wait_for_event(self._search, self._every_s)
         finally:
             for listing in self._listing.values():
                 listing.cancel()

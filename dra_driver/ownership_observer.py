@@ -6,7 +6,6 @@ Every request is limited to this node. Claims can't be selected by node, so thos
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
@@ -19,6 +18,7 @@ from dra_driver.claim_lifecycle import claim_owner, claims_api, lasting_conditio
 from dra_driver.claims import allocated_claims
 from scheduler.common.apiserver import client, errors, paths, watch
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.tasks import wait_for_event
 from scheduler.model import claims
 
 T = TypeVar("T")
@@ -156,8 +156,7 @@ class Observer:
     async def decision(self) -> ownership.Ownership:
         """Return `current`; just after the start, wait for the first observation."""
         if not self._observed.is_set():
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._observed.wait(), self._first_until - time.monotonic())
+            await wait_for_event(self._observed, self._first_until - time.monotonic())
         return self.current
 
     async def run(self) -> None:

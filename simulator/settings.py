@@ -4,7 +4,6 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 import pydantic
-from pydantic import alias_generators
 
 from scheduler.common import bad_input, document
 from scheduler.gang import queue_config
@@ -20,9 +19,7 @@ class SettingsError(bad_input.BadInput):
 
 
 class _Frozen(pydantic.BaseModel):
-    model_config = pydantic.ConfigDict(
-        frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True
-    )
+    model_config = document.STRICT
 
 
 class Window(_Frozen):

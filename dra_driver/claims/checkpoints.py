@@ -8,12 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
 import hashlib
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +21,7 @@ import orjson
 
 from dra_driver import faultpoint
 from dra_driver.claims import prepared_claims
+from scheduler.common import files
 
 VERSION = 1
 MAX_BYTES = 16 * 1024 * 1024  # a node has room for some hundred claims of a few kilobytes
@@ -91,13 +91,7 @@ def replace_file(path: Path, data: bytes, point: str, *, durable: bool = True, m
     """
     temporary = path.with_name(f".{path.name}.{_INSTANCE}.tmp")
     try:
-        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
-        try:
-            _write_all(descriptor, data)
-            if durable:
-                os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        files.write(temporary, data, mode=mode, durable=durable)
         faultpoint.reach(f"{point}-temporary-written")
         os.replace(temporary, path)
     except OSError as error:
@@ -106,13 +100,7 @@ def replace_file(path: Path, data: bytes, point: str, *, durable: bool = True, m
         error.filename = error.filename or str(path)  # the error of a full disk has no name
         raise
     if durable:
-        sync_folder(path.parent)
-
-
-def _write_all(descriptor: int, data: bytes) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[os.write(descriptor, view) :]
+        files.sync_folder(path.parent)
 
 
 def remove_abandoned(folder: Path, pattern: str) -> None:
@@ -121,15 +109,6 @@ def remove_abandoned(folder: Path, pattern: str) -> None:
         with contextlib.suppress(FileNotFoundError):
             if time.time() - path.stat().st_mtime > ABANDONED_S:
                 path.unlink()
-
-
-def sync_folder(folder: Path) -> None:
-    """Make renames in a folder survive a power cut."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 @dataclass(slots=True)
@@ -219,7 +198,7 @@ class Store:
     def _write(self, batch: list[_Waiting], loop: asyncio.AbstractEventLoop) -> None:
         """Apply a batch under the lock of the file; runs in a thread, since it waits for the disk."""
         try:
-            with self._locked():
+            with files.locked(self._lock_path):
                 before = self.read()
                 after, applied = before, []
                 for waiting in batch:
@@ -246,22 +225,13 @@ class Store:
         self.expected = True
         faultpoint.reach("checkpoint-written")
 
-    @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
-        descriptor = os.open(self._lock_path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
-        finally:
-            os.close(descriptor)
-
     def set_aside(self, fresh: prepared_claims.Checkpoint) -> Path | None:
         """Put another checkpoint in the place of a file that is damaged or gone; return where the damaged one is kept.
 
         A crash or a full disk on the way leaves it where it is: a later start must not take the node for an empty one.
         Nothing is done if another instance was faster.
         """
-        with self._locked():
+        with files.locked(self._lock_path):
             try:
                 self.read()
                 return None

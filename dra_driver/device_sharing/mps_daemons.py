@@ -33,6 +33,7 @@ from dra_driver.device_sharing.driver_programs import (
     run,
     set_compute_mode,
 )
+from scheduler.common.tasks import wait_for_event
 
 START_S = 10.0  # until the control daemon answers
 STOP_S = 10.0  # until it ends by itself
@@ -155,7 +156,7 @@ class Daemon:
         while not await self._ended(leaving):
             pause = RESTART_S[min(failures, len(RESTART_S) - 1)]
             log.warning("MPS control daemon does not run; it is started", daemon=self.name, pause_s=pause)
-            if await _set_within(leaving, pause):
+            if await wait_for_event(leaving, pause):
                 return
             try:
                 await self._bring_up()
@@ -168,7 +169,7 @@ class Daemon:
     async def _ended(self, leaving: asyncio.Event) -> bool:
         """Wait until the daemon does not run; return whether it is to be left alone."""
         while not leaving.is_set() and (self._child.poll() is None if self._child else await self._answers()):
-            await _set_within(leaving, WATCH_S)
+            await wait_for_event(leaving, WATCH_S)
         return leaving.is_set()
 
     async def _bring_up(self) -> None:
@@ -373,13 +374,6 @@ class Daemon:
 def half_of_memory() -> int:
     """Return the MiB that all containers of a daemon share as /dev/shm: a limit, of which only what is written is taken."""
     return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2 >> 20
-
-
-async def _set_within(event: asyncio.Event, seconds: float) -> bool:
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await event.wait()
-    return event.is_set()
 
 
 def commands(settings: prepared_claims.Mps, uuids: Sequence[str]) -> list[str]:

@@ -7,10 +7,7 @@ instances of the driver share the file: names are given under its lock, from wha
 
 from __future__ import annotations
 
-import contextlib
-import fcntl
-import os
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -18,6 +15,7 @@ import msgspec
 import structlog
 
 from dra_driver.claims import checkpoints, prepared_claims
+from scheduler.common import files
 from scheduler.model import nodes
 from scheduler.model.devices import whole_name
 
@@ -70,7 +68,7 @@ class File:
             self._last = change(self._last or KnownNode(None, dict(self._held())))
             return self._last
         try:
-            with self._locked(self._path):
+            with files.locked(self._path.with_suffix(".lock")):
                 before = self._read(self._path)
                 after = change(before)
                 if after != before:
@@ -96,15 +94,6 @@ class File:
             log.error("devices known before are not; the file is set aside", file=str(path), error=str(error))
             path.replace(path.with_suffix(".corrupt"))
             return self._last or KnownNode(None, dict(self._held()))
-
-    @contextlib.contextmanager
-    def _locked(self, path: Path) -> Iterator[None]:
-        descriptor = os.open(path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
-        finally:
-            os.close(descriptor)
 
 
 def published(folder: Path) -> nodes.NodeTopology | None:

@@ -16,6 +16,7 @@ import grpc
 
 from dra_driver.protocols.dra_health.v1 import dra_health_v1_pb2, dra_health_v1_pb2_grpc
 from dra_driver.protocols.dra_health.v1alpha1 import dra_health_v1alpha1_pb2, dra_health_v1alpha1_pb2_grpc
+from scheduler.common.tasks import wait_for_event
 
 REFRESH_S = 10.0
 TIMEOUT_S = 30
@@ -103,11 +104,7 @@ class Stream:
         while not self._ended:
             changed = self._changed  # taken before the list is read, so that no change in between is lost
             yield self.source.current()
-            try:
-                async with asyncio.timeout(self.refresh_s):
-                    await changed.wait()
-            except TimeoutError:
-                continue
+            await wait_for_event(changed, self.refresh_s)
 
 
 class _Servicer:

@@ -6,7 +6,6 @@ The kubelet deletes all slices of a driver when it starts; the watch reports it,
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ import structlog
 
 from dra_driver.publish import pace, plan, publish_locks, server
 from scheduler.common.apiserver import backoffs, client, errors, watch
+from scheduler.common.tasks import wait_for_event
 from scheduler.model import claims, names, nodes
 from scheduler.model.resource_slices import fields, node_slices
 
@@ -262,7 +262,7 @@ class Publisher:
                 self.problem = f"slices of node {self.node_name}: another client changes them again and again"
                 log.error("slices are written again more slowly", problem=self.problem, wait_s=round(wait_s, 1))
             if wait_s:
-                await self._pause(wait_s)
+                await wait_for_event(self._news, wait_s)  # or until other slices are wanted
                 self._dirty.set()
 
     async def _try(self, failures: int) -> int:
@@ -284,12 +284,6 @@ class Publisher:
     def _failed(self, error: Exception) -> None:
         self.problem = f"{type(error).__name__}: {error}"
         log.error("slices not published", node=self.node_name, problem=self.problem)
-
-    async def _pause(self, wait_s: float) -> None:
-        """Wait, but not when something else is wanted meanwhile."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(wait_s):
-                await self._news.wait()
 
 
 def with_ownership(wanted: NodeState) -> Mapping[str, Sequence[Mapping[str, str]]]:

@@ -17,8 +17,7 @@ from cryptography import exceptions
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from muster_gateway.audit import files
-from scheduler.common import bad_input
+from scheduler.common import bad_input, files
 
 ED25519 = b"\x01"
 """The kind of signature, as signed notes number them."""

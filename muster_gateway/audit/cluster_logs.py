@@ -11,7 +11,8 @@ from typing import Any
 
 import orjson
 
-from muster_gateway.audit import cluster_records, files, integrations, journals, logs
+from muster_gateway.audit import cluster_records, integrations, journals, logs
+from scheduler.common import files
 
 STATE = f"{journals.FOLDER}/cluster.json"
 

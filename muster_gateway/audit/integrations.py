@@ -25,8 +25,8 @@ from pathlib import Path
 import orjson
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from muster_gateway.audit import checkpoints, files, frames, journals, records, tiles, trees
-from scheduler.common import bad_input
+from muster_gateway.audit import checkpoints, frames, journals, records, tiles, trees
+from scheduler.common import bad_input, files
 
 STATE = f"{journals.FOLDER}/state.json"
 LOCK = f"{journals.FOLDER}/lock"

@@ -19,7 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from muster_gateway.audit import files, frames, records
+from muster_gateway.audit import frames, records
+from scheduler.common import files
 
 FOLDER = "journals"
 SUFFIX = ".journal"

@@ -9,7 +9,8 @@ import contextlib
 from concurrent import futures
 from pathlib import Path
 
-from muster_gateway.audit import buckets, checkpoints, files, integrations, logs, records, tiles, trees
+from muster_gateway.audit import buckets, checkpoints, integrations, logs, records, tiles, trees
+from scheduler.common import files
 
 
 class Copy:

@@ -5,10 +5,9 @@ from typing import Any
 
 import click
 
-from muster_gateway.commands import stop_signals
 from muster_gateway.config import Config
 from muster_gateway.workers import keepers
-from scheduler.common import options
+from scheduler.common import options, tasks
 from scheduler.common.telemetry import logs
 
 
@@ -17,7 +16,7 @@ def command(**values: Any) -> None:
     """Answer gateways until SIGTERM."""
     config = options.validated(Config, values)
     logs.to_stderr(config.log_level)
-    asyncio.run(stop_signals.run_until_stopped(keepers.main(config)))
+    asyncio.run(tasks.run_until_stopped(keepers.main(config)))
 
 
 options.options(Config, command)

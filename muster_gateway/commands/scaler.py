@@ -5,9 +5,8 @@ from typing import Any
 
 import click
 
-from muster_gateway.commands import stop_signals
 from muster_gateway.scaling import scaler_servers, scaler_settings
-from scheduler.common import options
+from scheduler.common import options, tasks
 from scheduler.common.telemetry import logs
 
 
@@ -16,7 +15,7 @@ def command(**values: Any) -> None:
     """Answer KEDA and Prometheus how many replicas of a workload can run, until SIGTERM."""
     settings = options.validated(scaler_settings.ScalerSettings, values)
     logs.to_stderr(settings.log_level)
-    asyncio.run(stop_signals.run_until_stopped(scaler_servers.run(settings)))
+    asyncio.run(tasks.run_until_stopped(scaler_servers.run(settings)))
 
 
 options.options(scaler_settings.ScalerSettings, command)

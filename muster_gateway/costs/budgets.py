@@ -18,9 +18,9 @@ from typing import Any
 import msgspec
 import structlog
 
-from muster_gateway.audit import files
 from muster_gateway.costs import accounts
 from muster_gateway.policies import policy_documents
+from scheduler.common import files
 
 VERSION = 1
 GPU_HOUR = 3600 * accounts.GPU_SECOND

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -16,6 +15,7 @@ from muster_gateway.endpoints import pool_views
 from scheduler.common import bad_input, document
 from scheduler.common.apiserver import client, errors, paths, served_versions, watch
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.common.tasks import wait_for_event
 
 PAUSE_S = 0.1
 """At least so long between two publications."""
@@ -212,9 +212,7 @@ class PoolWatches:
         last: dict[str, tuple[bool, Any]] = {}
         until = 0.0
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CONFIRM_S):
-                    await self._changed.wait()
+            await wait_for_event(self._changed, CONFIRM_S)
             self._changed.clear()
             if not all(mirror.is_settled for mirror in self._mirrors):
                 continue

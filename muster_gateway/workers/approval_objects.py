@@ -21,6 +21,7 @@ from muster_gateway.authorisation.deciders import Journal
 from muster_gateway.workers import state_files, tickets
 from scheduler.common.apiserver import client, errors, paths, timestamps, watch
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.common.tasks import wait_for_event
 from scheduler.model import names
 
 KIND, PLURAL = "Approval", "approvals"
@@ -202,11 +203,7 @@ class _Objects:
     async def work(self) -> None:
         """Publish answers, make objects of tickets and remove old ones; goes on for ever."""
         while True:
-            try:
-                async with asyncio.timeout(TICK_S):
-                    await self.changed.wait()
-            except TimeoutError:
-                pass
+            await wait_for_event(self.changed, TICK_S)
             self.changed.clear()
             if not self.is_listed:
                 continue

@@ -14,6 +14,8 @@ from typing import Any, Literal
 
 import orjson
 
+from scheduler.common import files
+
 Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets"]
 
 Stamp = tuple[int, int]
@@ -30,9 +32,7 @@ def publish(folder: Path, topic: str, value: Any, now: float) -> None:
 def replace(path: Path, value: Any) -> None:
     """Write a file of the run folder so that readers see all of it or none; nothing there has to outlast a power cut."""
     fresh = path.with_name(f".{path.name}.{os.getpid()}")  # several workers may write one ticket
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(orjson.dumps(value))
+    files.write(fresh, orjson.dumps(value))
     fresh.replace(path)
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
-import signal
 import sys
 import time
 from collections.abc import Mapping
@@ -32,6 +31,7 @@ from muster_gateway.protocols.access_log import access_log_pb2_grpc
 from muster_gateway.protocols.authz import authz_pb2_grpc
 from muster_gateway.protocols.ext_proc import ext_proc_pb2_grpc
 from muster_gateway.workers import approval_counts, certificates, meters, published_knowledge, state_files, tickets
+from scheduler.common import tasks
 from scheduler.common.telemetry import logs
 
 REFRESH_S = 0.1
@@ -155,12 +155,9 @@ async def main(values: Mapping[str, Any], number: int) -> None:
     config = Config.model_validate(values)
     logs.to_stderr(config.log_level)
     task = asyncio.create_task(Worker(config, number).run(), name="worker")
-    for signal_number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(signal_number, task.cancel)
     watch = asyncio.create_task(_until_left_alone(task))
     try:
-        await task
-    except asyncio.CancelledError:
+        await tasks.run_until_stopped(task)
         log.info("stopped", worker=number)
     finally:
         watch.cancel()

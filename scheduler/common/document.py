@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import pydantic
 import yaml
+from pydantic import alias_generators
 
 from scheduler.common import bad_input
 
@@ -21,6 +22,11 @@ MAX_DEPTH = 64
 
 Place = tuple[str | int, ...]
 Model = TypeVar("Model", bound=pydantic.BaseModel)
+
+STRICT = pydantic.ConfigDict(
+    frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True
+)
+"""For the models of documents: immutable, with fields in camel case, and no unknown ones."""
 
 MESSAGES = {
     "extra_forbidden": "unknown field",

@@ -7,9 +7,8 @@ Domains are given in one of three ways: as a tree (`Spec.domains`), as a list in
 from typing import Annotated, Literal, Self
 
 import pydantic
-from pydantic import alias_generators
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, document
 from scheduler.model.machine_models import catalog
 
 MAX_COUNT = 100_000
@@ -23,9 +22,7 @@ class FleetError(bad_input.BadInput):
 
 
 class _Frozen(pydantic.BaseModel):
-    model_config = pydantic.ConfigDict(
-        frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True
-    )
+    model_config = document.STRICT
 
 
 class Machine(_Frozen):

@@ -49,12 +49,10 @@ WORDS = {
 }
 
 
-class _Frozen(pydantic.BaseModel):
-    model_config = pydantic.ConfigDict(frozen=True, extra="forbid")
-
-
-class Columns(_Frozen):
+class Columns(pydantic.BaseModel):
     """One document: field by field the name of a column."""
+
+    model_config = pydantic.ConfigDict(frozen=True, extra="forbid")
 
     api_version: Annotated[Literal["muster.dev/v1alpha1"], pydantic.Field(alias="apiVersion")]
     kind: Literal["Columns"]

@@ -3,8 +3,8 @@
 from typing import Annotated, Literal, Self
 
 import pydantic
-from pydantic import alias_generators
 
+from scheduler.common import document
 from simulator.trace import pools
 
 Fraction = Annotated[float, pydantic.Field(ge=0, le=1, allow_inf_nan=False)]
@@ -15,9 +15,7 @@ Label = Annotated[str, pydantic.Field(min_length=1, max_length=100, pattern=r"^\
 
 
 class _Frozen(pydantic.BaseModel):
-    model_config = pydantic.ConfigDict(
-        frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True
-    )
+    model_config = document.STRICT
 
 
 class Duration(_Frozen):

@@ -4,11 +4,11 @@ One small request for all such kinds. Definitions could be watched instead, with
 """
 
 import asyncio
-import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from scheduler.common.apiserver import client, errors
+from scheduler.common.tasks import wait_for_event
 
 LOOK_S = 3.0
 """Between two looks."""
@@ -59,6 +59,4 @@ class ServedVersions:
     async def wait(self, absent_s: float) -> None:
         """Wait until a kind that the server did not have may be there: for a change of the versions, or so long at most."""
         hurries = asyncio.get_running_loop().time() < self._hurry_until
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(self.look_s, absent_s) if hurries else absent_s):
-                await self._installed.wait()
+        await wait_for_event(self._installed, min(self.look_s, absent_s) if hurries else absent_s)

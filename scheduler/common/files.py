@@ -1,8 +1,11 @@
-"""Files that a crash leaves whole: the old contents or the new ones."""
+"""Atomic and durable writes, and file locks: after a crash a file has its old contents or the new ones."""
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import os
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -34,11 +37,7 @@ class Replacement:
     def write(self, path: Path, data: bytes) -> None:
         """Write the contents of a file; it has its name after `finish`."""
         fresh = self._written[path] = path.with_name(f".{path.name}.new")
-        descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        try:
-            write_all(descriptor, data)
-        finally:
-            os.close(descriptor)
+        write(fresh, data)
 
     def finish(self) -> None:
         """Write all contents to the disk, and then the names."""
@@ -48,6 +47,17 @@ class Replacement:
             fresh.replace(path)
         for folder in {path.parent for path in self._written}:
             sync_folder(folder)
+
+
+def write(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = False) -> None:
+    """Write a file in place; for a temporary one that is renamed afterwards."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
+    try:
+        write_all(descriptor, data)
+        if durable:
+            os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def write_all(descriptor: int, data: bytes) -> None:
@@ -66,5 +76,16 @@ def _sync(path: Path, flags: int) -> None:
     descriptor = os.open(path, flags | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@contextlib.contextmanager
+def locked(path: Path) -> Iterator[None]:
+    """Wait for an exclusive lock on a file, and hold it; the kernel releases it when the process dies."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
     finally:
         os.close(descriptor)
