@@ -13,14 +13,7 @@ from scheduler.messages import refusal_messages
 from scheduler.model import gangs, node_admission
 from scheduler.record import lines
 from tests.gang.spread_checks import where
-from tests.support.small_core import NAMES, core, gang, gpus
-
-
-def led(name: str, jobs: int, priority: int = 0) -> gangs.Gang:
-    """Return the leaders of some Jobs, each with two pods to come; three fill a rack."""
-    leaders = gang(name, jobs, 4, priority=priority)
-    role = replace(leaders.roles[0], spread=gangs.Spread("rack", 1), followers=gangs.Followers("rack", 2))
-    return replace(leaders, roles=(role,))
+from tests.support.small_core import NAMES, core, gang, gpus, led
 
 
 def follower(name: str, *size: int, **fields: str) -> gangs.Gang:

@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.gang import queue_config, queues, quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation, Reservations, ahead_of_equals
-from tests.gang.test_machine_live import gang
+from tests.support.small_core import gang
 
 OWNER, OTHER = gang("owner", 1, tenant="ml"), gang("other", 1, tenant="ml")
 AHEAD, PLACE, BEHIND = (0, 0.0, 1), (0, 0.0, 2), (0, 0.0, 3)

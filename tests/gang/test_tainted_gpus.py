@@ -4,7 +4,7 @@ import pytest
 
 from scheduler.gang import effects, events
 from scheduler.snapshot import snapshots
-from tests.gang.test_machine_live import NAMES, core, gang
+from tests.support.small_core import NAMES, core, gang
 
 
 def full(**config):

@@ -5,8 +5,7 @@ import pytest
 from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.constraints import excluded_domains
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
-from tests.gang.test_followed_gangs import led
-from tests.gang.test_machine_live import NAMES, core, gang
+from tests.support.small_core import NAMES, core, gang, led
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 

@@ -1,6 +1,7 @@
 """A decision machine with two racks of three nodes, and gangs for it."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from scheduler.gang import decision_machine, effects, queue_config
@@ -47,3 +48,10 @@ def nodes_of(placement: placements.Placement, machine: decision_machine.Machine)
 
 def elastic(name: str, pods: int, least: int = 1, tenant: str = "ml", **fields: Any) -> gangs.Gang:
     return gang(name, pods, min_member=least, tenant=tenant, **fields)
+
+
+def led(name: str, jobs: int, priority: int = 0) -> gangs.Gang:
+    """Return the leaders of some Jobs, each with two pods to come; three fill a rack."""
+    leaders = gang(name, jobs, 4, priority=priority)
+    role = replace(leaders.roles[0], spread=gangs.Spread("rack", 1), followers=gangs.Followers("rack", 2))
+    return replace(leaders, roles=(role,))
