@@ -24,5 +24,5 @@ def places(members: Sequence[pods.Pod], least: int) -> int:
     living = [pod for pod in members if not pod.gone]
     leaving = [pod.started or pod.created for pod in living if pod.deleting]
     first = min(leaving, default="")
-    successors = sum(not pod.deleting and pod.created > first for pod in living)
-    return max(len(living) - min(len(leaving), successors), min(len(living), least))
+    replacements = sum(not pod.deleting and pod.created > first for pod in living)
+    return max(len(living) - min(len(leaving), replacements), min(len(living), least))

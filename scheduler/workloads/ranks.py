@@ -94,7 +94,7 @@ def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.O
     """Return stages that count their ranks together, with those that their pods were released with.
 
     A new pod whose rank another one has gets the rank that this one would have, and so on. So it is free, it does not depend
-    on which other new pods exist, and a successor finds the rank of the pod that was lost.
+    on which other new pods exist, and a replacement finds the rank of the pod that was lost.
     """
     members = [member for stage in stages for member in stage.members]
     had = {member.pod.uid: _planned(member.pod.annotations) for member in members if member.pod.released}

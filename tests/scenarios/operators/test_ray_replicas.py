@@ -10,7 +10,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model.names import TASK_GROUP, TASK_GROUPS
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.groups import task_minimums
-from scheduler.workloads.operators import coscheduling
+from scheduler.workloads.operators import coscheduling, ray
 from tests.scenarios.operators.batch_groups import (
     KAI,
     SIGS,
@@ -27,7 +27,7 @@ from tests.support import bodies, scenarios, towns
 from tests.support.groups import job, running
 
 
-def ray(kind: str, name: str) -> JsonDict:
+def of_ray(kind: str, name: str) -> JsonDict:
     """Return the marks of a pod: ``a1`` is host 1 of replica a, ``s1`` is of a group with single hosts, ``h`` the head."""
     labels = {ray.NODE_TYPE: "head" if name == "h" else "worker", ray.GROUP: name[0]}
     if name[0] not in "hs":
@@ -36,7 +36,7 @@ def ray(kind: str, name: str) -> JsonDict:
 
 
 def seen(kind: str, least: int, pods: str) -> observed_gangs.ObservedGang:
-    members = (bodies.pod(name, **ray(kind, name)) for name in pods.split())
+    members = (bodies.pod(name, **of_ray(kind, name)) for name in pods.split())
     return bodies.Cluster(group(kind, {"minMember": least})).gang(*members)
 
 
@@ -57,7 +57,7 @@ def test_a_cluster_needs_whole_replicas(kind: str, least: int, pods: str, wanted
 
 def with_task(kind: str, name: str, minimums: dict[str, int]) -> JsonDict:
     """Return the marks of a pod whose group has a minimum for each worker group; YuniKorn's has no object."""
-    labels = ray(VOLCANO, name)["labels"]
+    labels = of_ray(VOLCANO, name)["labels"]
     task = labels[ray.GROUP]
     if kind != "YuniKorn":
         own = marked(kind, task)
@@ -118,7 +118,7 @@ def test_a_cluster_waits_for_the_pods_of_a_replica() -> None:
 def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, least: int) -> None:
     async def create(town: towns.Town, *names: str) -> None:
         for name in names:
-            make(town, name, ray(kind, name))
+            make(town, name, of_ray(kind, name))
         await asyncio.sleep(40)
 
     async def play(town: towns.Town) -> None:
@@ -147,7 +147,7 @@ def test_a_cluster_gives_up_a_replica_above_its_sum(
         town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": least}})
         for names in (("h", "b0", "b1"), ("a0", "a1")):
             for name in names:
-                make(town, name, ray(SIGS, name))
+                make(town, name, of_ray(SIGS, name))
             await asyncio.sleep(40)
         assert started(town) == "aabbh"
         await job(town, "urgent", priority=100)
@@ -167,7 +167,7 @@ def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whol
             earlier.setattr(task_minimums, "_ray_hosts", lambda _: {})
             for names in (("h", "b0", "b1"), (f"{half}0", f"{half}1")):
                 for name in names:
-                    make(town, name, ray(SIGS, name))
+                    make(town, name, of_ray(SIGS, name))
                 await asyncio.sleep(40)
         assert sorted(started(town)) == sorted(f"bbh{half}")
         await town.restart()
@@ -186,7 +186,7 @@ def test_the_last_replica_leaves_before_the_head(
     async def play(town: towns.Town) -> None:
         town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 1}})
         for name in pods.split():
-            make(town, name, ray(SIGS, name))
+            make(town, name, of_ray(SIGS, name))
         await asyncio.sleep(40)
         assert started(town) == f"aa{stay}"
         town.submit(towns.Gang("urgent", "bare", 2, 8, priority=100))
