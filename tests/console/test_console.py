@@ -116,7 +116,7 @@ async def test_high_contrast_keeps_the_colours_of_the_map(page: browser.Page) ->
         await page.call("Page.navigate", url=f"{url}/console/")
         await page.shows("16 nodes", "#use")
         inks = "[...document.querySelectorAll('[data-colour]')].map((each) => getComputedStyle(each).backgroundColor)"
-        assert await page.run(f"new Set({inks}).size") == 7
+        assert await page.run(f"new Set({inks}).size") == await page.run(f"{inks}.length") == 8
         await page.call("Page.navigate", url="about:blank")
 
 
