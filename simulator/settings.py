@@ -9,7 +9,8 @@ from scheduler.common import bad_input, document
 from scheduler.gang import queue_config
 from scheduler.policies import quota_documents
 from simulator import faults
-from simulator.fleet import cluster_queues, document_files
+from simulator.fleet import cluster_queues
+from simulator.trace import content
 
 Seconds = Annotated[float, pydantic.Field(ge=0, le=1e12, allow_inf_nan=False)]
 
@@ -59,7 +60,7 @@ def quotas(path: Path) -> tuple[queue_config.Quota, ...]:
     ------
     SettingsError
     """
-    parts = list(document_files.parts(path, SettingsError))
+    parts = list(content.file_parts(path, SettingsError))
     if queues := [queue for part in parts for queue in cluster_queues.listed(part)]:
         return cluster_queues.quotas(parts[0], queues)
     return quota_documents.read(path, SettingsError)

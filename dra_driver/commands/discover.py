@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 from pathlib import Path
@@ -50,11 +51,8 @@ Legend:
 def command(form: str | None, root: Path, library: Path | None, accelerators: Path | None, node_name: str) -> None:
     """Print the devices of this node and how they are joined, like nvidia-smi topo -m."""
     try:
-        probe = host.probe(roots.Root(root), node_name, library, accelerators)
-        try:
+        with contextlib.closing(host.probe(roots.Root(root), node_name, library, accelerators)) as probe:
             node = probe.discover()
-        finally:
-            probe.close()
     except (mig_instances.HardwareError, OSError, ValueError) as error:
         raise click.ClickException(str(error)) from error
     report(node)

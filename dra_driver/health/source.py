@@ -32,7 +32,7 @@ class Source:
         self.pool, self._clock = pool, clock
         self._lock = threading.Lock()
         self._known: tuple[nodes.NodeTopology | None, Mapping[str, model.Health], Mapping[str, float]] = (None, {}, {})
-        self._said: list[tuple[str, int, str]] = []
+        self._reported: list[tuple[str, int, str]] = []
 
     def update(
         self, machine: nodes.NodeTopology, known: Mapping[str, model.Health], read_at: Mapping[str, float]
@@ -40,8 +40,8 @@ class Source:
         """Take over health and times of the last readings by GPU UUID; return whether a state or message changed."""
         with self._lock:
             self._known = machine, dict(known), dict(read_at)
-        said = [(device.device, int(device.health), device.message) for device in self.current()]
-        changed, self._said = said != self._said, said
+        reported = [(device.device, int(device.health), device.message) for device in self.current()]
+        changed, self._reported = reported != self._reported, reported
         return changed
 
     def current(self) -> Sequence[health_stream.DeviceHealth]:
@@ -61,7 +61,8 @@ class Source:
             for part in claims.partitions_of(gpu):
                 places.append((part.name, health and health.of(part.start, part.profile.memory_slices)))
             for name, place_health in places:
-                yield health_stream.DeviceHealth(self.pool, name, *_said(place_health, age_s, seen_s))
+                state, message = _state(place_health, age_s)
+                yield health_stream.DeviceHealth(self.pool, name, state, seen_s, message)
         for nic in machine.nics:
             state, message = _link(nic)
             yield health_stream.DeviceHealth(self.pool, nic.device_name, state, now_s, message)
@@ -73,11 +74,6 @@ def _link(nic: devices.Nic) -> tuple[Health, str]:
     if nic.link_down:
         return Health.UNHEALTHY, f"the link of {nic.name} is down"
     return (Health.HEALTHY, "") if nic.link_layer else (Health.UNKNOWN, UNWATCHED)
-
-
-def _said(health: model.Health | None, age_s: float | None, seen_s: int) -> tuple[Health, int, str]:
-    state, message = _state(health, age_s)
-    return state, seen_s, message
 
 
 def _state(health: model.Health | None, age_s: float | None) -> tuple[Health, str]:

@@ -262,7 +262,7 @@ class Publisher:
                 self.problem = f"slices of node {self.node_name}: another client changes them again and again"
                 log.error("slices are written again more slowly", problem=self.problem, wait_s=round(wait_s, 1))
             if wait_s:
-                await wait_for_event(self._news, wait_s)  # or until other slices are wanted
+                await self._pause(wait_s)
                 self._dirty.set()
 
     async def _try(self, failures: int) -> int:
@@ -284,6 +284,10 @@ class Publisher:
     def _failed(self, error: Exception) -> None:
         self.problem = f"{type(error).__name__}: {error}"
         log.error("slices not published", node=self.node_name, problem=self.problem)
+
+    async def _pause(self, wait_s: float) -> None:
+        """Wait, but not when something else is wanted meanwhile."""
+        await wait_for_event(self._news, wait_s)
 
 
 def with_ownership(wanted: NodeState) -> Mapping[str, Sequence[Mapping[str, str]]]:

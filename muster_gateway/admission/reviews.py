@@ -69,13 +69,6 @@ def decoded(text: bytes | bytearray | msgspec.Raw, kind: type[Object], place: st
         raise extender_messages.BadRequest(f"{place}: {error}") from None
 
 
-allowed = admission_review.allowed
-
-
 def refused(uid: str, message: str, code: int = 403, reason: str = "Forbidden") -> bytes:
     """Encode that the object may not pass."""
-    return extender_messages.encode(
-        admission_review.Reply(
-            admission_review.Answer(uid, False, status=admission_review.Status(code, reason, message))
-        )
-    )
+    return admission_review.denied(uid, message, code, reason)

@@ -18,7 +18,7 @@ from muster_gateway.admission import api_server_policies, approval_answers, gpu_
 from muster_gateway.admission.pods import Pod
 from muster_gateway.admission.reviews import ReviewRequest
 from muster_gateway.policies.compiled_policies import CompiledPolicy
-from scheduler.common.http import extender_messages, request_bodies
+from scheduler.common.http import admission_review, extender_messages, request_bodies
 from scheduler.model import names
 
 
@@ -96,26 +96,26 @@ class Webhooks:
 
     async def _marked(self, asked: ReviewRequest, policy: CompiledPolicy) -> bytes:
         if asked.operation != "CREATE" or asked.sub_resource:
-            return reviews.allowed(asked.uid)
+            return admission_review.allowed(asked.uid)
         pod = reviews.decoded(asked.object, Pod, "request.object")
         pool = pool_members.pool_of(pod, asked.namespace, policy.document.spec.pools, self.selectors)
         if pool is None:
-            return reviews.allowed(asked.uid)
+            return admission_review.allowed(asked.uid)
         verdict = _Verdict("pools", asked, pod, pool=pool.name, tenant=pool.tenant)
         if unlogged := await self._log(verdict, policy):
             return reviews.refused(asked.uid, unlogged, 503, "ServiceUnavailable")
-        return reviews.allowed(asked.uid, pool_members.patch(pod, pool, asked.uid))
+        return admission_review.allowed(asked.uid, pool_members.patch(pod, pool, asked.uid))
 
     async def _validated(self, asked: ReviewRequest, policy: CompiledPolicy) -> bytes:
         if asked.operation not in ("CREATE", "UPDATE"):
-            return reviews.allowed(asked.uid)
+            return admission_review.allowed(asked.uid)
         spec = policy.document.spec
         pod = reviews.decoded(asked.object, Pod, "request.object")
         former = reviews.decoded(asked.old_object, Pod, "request.oldObject") if asked.operation == "UPDATE" else None
         required = gpu_requirements.applying(spec, asked.namespace)
         images = gpu_requirements.new_images(pod, former)
         if not required or not images or not gpu_requirements.asks_for_gpus(pod):
-            return reviews.allowed(asked.uid)
+            return admission_review.allowed(asked.uid)
         lacks = gpu_requirements.faults(pod, former, asked.namespace, spec)
         if not lacks:  # a registry need not be asked about a pod that is refused anyway
             for keys in filter(None, (item.image_keys for item in required)):
@@ -125,7 +125,7 @@ class Webhooks:
         tenant = (pod.metadata.labels or {}).get(names.TENANT, "")
         if unlogged := await self._log(_Verdict("requirements", asked, pod, message, tenant=tenant), policy):
             return reviews.refused(asked.uid, unlogged, 503, "ServiceUnavailable")
-        return reviews.refused(asked.uid, message) if lacks else reviews.allowed(asked.uid)
+        return reviews.refused(asked.uid, message) if lacks else admission_review.allowed(asked.uid)
 
     async def _log(self, verdict: _Verdict, policy: CompiledPolicy) -> str:
         """Put a verdict on record; return why it can't be given, "" where it can."""
@@ -178,10 +178,10 @@ class _Verdict:
 
 async def _answered(asked: ReviewRequest, policy: CompiledPolicy) -> bytes:
     if asked.operation != "UPDATE":
-        return reviews.allowed(asked.uid)
+        return admission_review.allowed(asked.uid)
     approval, former = (
         reviews.decoded(text, approval_answers.Approval, place)
         for text, place in ((asked.object, "request.object"), (asked.old_object, "request.oldObject"))
     )
     fault = approval_answers.fault(former, approval, asked.user_info.username)
-    return reviews.refused(asked.uid, fault) if fault else reviews.allowed(asked.uid)
+    return reviews.refused(asked.uid, fault) if fault else admission_review.allowed(asked.uid)

@@ -12,8 +12,11 @@ import click
 import orjson
 
 from muster_gateway.audit import checkpoints, integrations, logs
-from muster_gateway.audit.reviews import proofs, searches, summaries, verifications
+from muster_gateway.audit.reviews import proofs, searches, verifications
 from scheduler.common import bad_input
+
+FIELDS = ("tenant", "rule", "pool", "gang", "pod", "node", "domain", "claim", "endpoint", "status", "reason", "message")
+"""Fields of any hook that say something by themselves, in this order."""
 
 PLACES = click.argument("places", nargs=-1, required=True, metavar="LOG...")
 
@@ -125,7 +128,7 @@ def replay(places: Sequence[str], decision: str) -> int:
 
 def _row(record: Mapping[str, Any]) -> tuple[str, str, str, str]:
     time = datetime.fromtimestamp(float(record.get("time") or 0), UTC).isoformat(" ", "milliseconds")[:-6]
-    return time, str(record.get("hook", "")), str(record.get("outcome", "")), summaries.summary(record)
+    return time, str(record.get("hook", "")), str(record.get("outcome", "")), summary(record)
 
 
 def _print_table(rows: Sequence[tuple[str, str, str, str]]) -> None:
@@ -150,3 +153,15 @@ def _read_checkpoints(path: Path) -> list[checkpoints.Checkpoint]:
     """Return the checkpoints of a file; each ends with its signatures and an empty line."""
     parts = path.read_text().split("\n\n")
     return [checkpoints.read(text) for text in parts[::2] if text.strip()]
+
+
+def summary(record: Mapping[str, Any]) -> str:
+    """Return who, what, where and why, as far as the record says it."""
+    parts: list[str] = []
+    if who := (record.get("principal") or {}).get("id"):
+        parts.append(str(who))
+    parts += [f"{name} {record[name]}" for name in FIELDS if record.get(name)]
+    for device in record.get("devices") or ():
+        parts.append(" ".join(filter(None, (device.get("device"), device.get("uuid")))))
+    parts += map(str, record.get("gpus") or ())
+    return ", ".join(parts)

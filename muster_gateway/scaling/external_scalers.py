@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Any
 
-import aiohttp
 import grpc
 import structlog
 
@@ -24,14 +23,7 @@ STREAM_S = 5.0
 ANSWER_S = 25.0
 """For how long a call may take; KEDA sets no limit of its own."""
 
-UNANSWERED = (
-    errors.ApiError,
-    scheduler_client.Unreachable,
-    scheduler_client.Refused,
-    aiohttp.ClientError,
-    TimeoutError,
-    OSError,
-)
+UNANSWERED = (*errors.FAILED, scheduler_client.Unreachable, scheduler_client.Refused)
 """What it means that nobody knows how many replicas can run."""
 
 Context = grpc.aio.ServicerContext[Any, Any]

@@ -5,7 +5,6 @@ As with other exporters of many targets, the scrape configuration names them.
 
 from dataclasses import dataclass
 
-import aiohttp
 import prometheus_client
 from prometheus_client import exposition
 from starlette.applications import Starlette
@@ -13,9 +12,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from muster_gateway.scaling import replica_limits, scaled_workloads
-from scheduler.common import bad_input, scheduler_client
-from scheduler.common.apiserver import errors
+from muster_gateway.scaling import external_scalers, replica_limits, scaled_workloads
+from scheduler.common import bad_input
 
 GAUGES = {
     "muster_replicas_to_ask_for": "Replicas that the load calls for, as far as there is room.",
@@ -45,13 +43,7 @@ class RoomMetrics:
             limit = await self.limits.of(asked)
         except bad_input.BadInput as problem:
             return Response(f"{problem}\n", 400, media_type="text/plain")
-        except (
-            errors.ApiError,
-            scheduler_client.Unreachable,
-            scheduler_client.Refused,
-            aiohttp.ClientError,
-            OSError,
-        ) as problem:
+        except external_scalers.UNANSWERED as problem:
             return Response(f"{problem}\n", 503, media_type="text/plain")
         registry = prometheus_client.CollectorRegistry()
         values = limit.replicas, limit.room, limit.count.running, limit.count.startable

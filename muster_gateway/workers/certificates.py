@@ -73,7 +73,6 @@ def listen(server: grpc.aio.Server, host: str, port: int, certificate: tls.Tls |
 
 def credentials(certificate: tls.Tls) -> grpc.ServerCredentials:
     """Return credentials for a gRPC server that follow the files: each connection gets what they hold then."""
-    last: list[tuple[bytes, ...]] = []
 
     def read() -> tuple[bytes, ...]:
         return tuple(path.read_bytes() for path in certificate.files())
@@ -84,16 +83,16 @@ def credentials(certificate: tls.Tls) -> grpc.ServerCredentials:
 
     def fetch() -> grpc.ServerCertificateConfiguration | None:
         """Return what is new; None keeps what is used."""
+        nonlocal last
         try:
             content = read()
         except OSError:  # between two files of a renewal
             return None
-        if last and content == last[0]:
+        if content == last:
             return None
-        last[:] = [content]
+        last = content
         return configuration(content)
 
-    first = read()
-    last[:] = [first]
+    last = read()
     needs_client = certificate.client_ca is not None
-    return grpc.dynamic_ssl_server_credentials(configuration(first), fetch, needs_client)  # type: ignore[arg-type]
+    return grpc.dynamic_ssl_server_credentials(configuration(last), fetch, needs_client)  # type: ignore[arg-type]

@@ -1,5 +1,6 @@
 """``muster-sim fleet``: show, tree, export, validate."""
 
+from collections import Counter
 from pathlib import Path
 
 import click
@@ -107,9 +108,7 @@ def validate(fleet: str, rack_nodes: int) -> None:
 def figures(made: fabrics.Fabric) -> dict[str, object]:
     """Return the fleet's counts for programs."""
     machines = list(made.nodes())
-    kinds: dict[str, int] = {}
-    for machine in machines:
-        kinds[machine.machine] = kinds.get(machine.machine, 0) + 1
+    kinds = Counter(machine.machine for machine in machines)
     domains: dict[str, int] = dict.fromkeys(made.levels, 0)
     for vertex in made.graph:
         domains[made.level(vertex)] += 1

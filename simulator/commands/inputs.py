@@ -63,9 +63,14 @@ def options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     gathered.__name__, gathered.__doc__ = command.__name__, command.__doc__
     gathered.__click_params__ = list(getattr(command, "__click_params__", []))  # type: ignore[attr-defined]
-    for option in reversed(OPTIONS):
-        gathered = option(gathered)
-    return gathered
+    return with_options(OPTIONS, gathered)
+
+
+def with_options(decorators: Sequence[Any], command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add options to a command, in the order in which its help lists them."""
+    for decorator in reversed(decorators):
+        command = decorator(command)
+    return command
 
 
 QUEUES = click.Choice(["fifo", "skip", "easy", "quick"])
@@ -76,6 +81,13 @@ LIVE_QUEUE = f"A live scheduler does {LIVE['queue'].default}, with --least-bandw
 BANDWIDTH_HELP = "Percent of its best bandwidth below which a gang waits for a better place until it is due."
 PATIENCE_HELP = "Seconds after which a waiting gang is overtaken no more; 0 for the rule's own bound, if it has one."
 
+RECORDED_ON = click.option(
+    "--recorded-on",
+    type=click.Choice(list(catalog.KINDS)),
+    default=recordings.DEFAULT,
+    show_default=True,
+    help="Machine to which the trace's run times belong, where the trace names none.",
+)
 TABLES = [
     click.option(
         "--columns",
@@ -130,13 +142,7 @@ OPTIONS = [
         show_default=True,
         help="How run time follows placement: none, collectives, collectives:ARCHITECTURE.",
     ),
-    click.option(
-        "--recorded-on",
-        type=click.Choice(list(catalog.KINDS)),
-        default=recordings.DEFAULT,
-        show_default=True,
-        help="Machine to which the trace's run times belong, where the trace names none.",
-    ),
+    RECORDED_ON,
     click.option(
         "--target",
         default="trace",

@@ -1,6 +1,7 @@
 """``muster-sim plan``: cases side by side, and how much reaches a goal."""
 
 import datetime
+import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,7 +15,7 @@ from scheduler.gang import queue_config
 from scheduler.model import fabrics
 from scheduler.model.machine_models import catalog
 from simulator import faults, scenario, settings, whole_files, workers
-from simulator.collectives import recordings, runtimes
+from simulator.collectives import runtimes
 from simulator.commands import console, inputs, replay
 from simulator.fleet import fleets
 from simulator.planning import cases, demands, goals, plan_documents, plan_pages, purchases, searches, tables
@@ -30,24 +31,8 @@ WORDS = {"load": "load {:g}", "least_bandwidth": "bandwidth {} %", "patience_s":
 def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return a decorator that adds how a trace is read, and how long its jobs run."""
     help_ = "How run time follows placement: none, collectives (slower)."
-    options = (
-        click.option("--runtime", default=default, show_default=True, help=help_),
-        click.option(
-            "--recorded-on",
-            type=click.Choice(list(catalog.KINDS)),
-            default=recordings.DEFAULT,
-            show_default=True,
-            help="Machine to which the trace's run times belong, where the trace names none.",
-        ),
-        *inputs.READING,
-    )
-
-    def add(command: Callable[..., Any]) -> Callable[..., Any]:
-        for option in reversed(options):
-            command = option(command)
-        return command
-
-    return add
+    runtime = click.option("--runtime", default=default, show_default=True, help=help_)
+    return functools.partial(inputs.with_options, (runtime, inputs.RECORDED_ON, *inputs.READING))
 
 
 @click.command()

@@ -35,9 +35,7 @@ def command() -> None:
 
 def tables_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that say how a foreign table is read."""
-    for option in reversed(inputs.TABLES):
-        function = option(function)
-    return function
+    return inputs.with_options(inputs.TABLES, function)
 
 
 def read(file: Path, columns: Sequence[str], processors_per_gpu: int, any_gpu_model: bool = False) -> jobs.Trace:

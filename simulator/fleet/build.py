@@ -1,6 +1,7 @@
 """Fleet document to fabric. Every refusal names the line of the document."""
 
 import uuid
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
@@ -177,11 +178,9 @@ class Builder:
 
     def _add_nodes(self, members: list[Member]) -> None:
         """Name the nodes, build their machines and hang them into the graph."""
-        sizes: dict[document.Place, int] = {}
+        sizes = Counter(member.place for member in members)
         seats: dict[str, int] = {}
         numbers: dict[document.Place, int] = {}
-        for member in members:
-            sizes[member.place] = sizes.get(member.place, 0) + 1
         for member in members:
             number = numbers[member.place] = numbers.get(member.place, -1) + 1
             seat = seats[member.domain] = seats.get(member.domain, -1) + 1

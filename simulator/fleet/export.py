@@ -20,7 +20,7 @@ def document(source: fabrics.Fabric, name: str) -> str:
     own: dict[str, dict[str, Any]] = {}
     nested = all(_own_name(source, vertex) for vertex in source.graph)
     body: dict[str, Any] = {"levels": list(source.levels[1:-1]), "machines": own}
-    body |= _tree(source, own) if nested else _graph(source, own)
+    body |= _inside(source, source.root, own) if nested else _graph(source, own)
     top = {"apiVersion": "muster.dev/v1alpha1", "kind": "Fleet", "metadata": {"name": name}}
     return yaml.safe_dump(top | {"spec": {key: value for key, value in body.items() if value}}, sort_keys=False)
 
@@ -33,12 +33,8 @@ def _own_name(source: fabrics.Fabric, vertex: str) -> str:
     return vertex.removeprefix(f"{above}/") if vertex.startswith(f"{above}/") else ""
 
 
-def _tree(source: fabrics.Fabric, own: dict[str, dict[str, Any]]) -> dict[str, Any]:
-    """Return domains with what is inside: names repeat in other parents, as in data centres."""
-    return _inside(source, source.root, own)
-
-
 def _inside(source: fabrics.Fabric, domain: str, own: dict[str, dict[str, Any]]) -> dict[str, Any]:
+    """Return domains with what is inside: names repeat in other parents, as in data centres."""
     domains, nodes = [], []
     for child in source.children(domain):
         if source.level(child) == fabrics.NODE_LEVEL:

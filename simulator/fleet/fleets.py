@@ -46,10 +46,8 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
         if content.is_dump(head):
             return dump.read(name, data, level_labels)
         return build.fleet(document.read(path, fleet_documents.FleetError))
-    try:
+    with openb.fleet_errors(name):
         source = slurm_nodes.split(name, data) if is_slurm else inventories.split(name, data)
-    except jobs.TraceError as error:
-        raise openb.as_fleet_error(error) from error
     if not set(openb.COLUMNS) <= set(source.frame.columns) and inventories.is_inventory(source.frame.columns):
         return inventories.read(source)
     if not set(openb.COLUMNS) & set(source.frame.columns):

@@ -83,10 +83,8 @@ def read(source: tables.Table) -> fabrics.Fabric:
     ------
     FleetError
     """
-    try:
+    with openb.fleet_errors(source.file):
         return _read(source)
-    except jobs.TraceError as error:
-        raise openb.as_fleet_error(error) from error
 
 
 def _read(source: tables.Table) -> fabrics.Fabric:
@@ -121,10 +119,7 @@ def _read(source: tables.Table) -> fabrics.Fabric:
             raise source.error(row, columns.get("count", source.frame.columns[0]), f"more than {MAX_NODES} nodes")
     if left and not made:
         raise fleet_documents.FleetError("no node takes jobs", file=source.file, field=columns["state"])
-    try:
-        fleet = fabrics.from_paths(made, paths, levels)
-    except fabrics.FabricError as error:
-        raise fleet_documents.FleetError(str(error), file=source.file) from error
+    fleet = fabrics.from_paths(made, paths, levels)
     unsaid = [] if "kind" in columns else [fact for fact in ("cpus", "memory") if fact not in columns]
     usual = [f"the list does not say the {' and '.join(unsaid)} of nodes: usual sizes were taken"] if unsaid else []
     fleet.graph.graph[dump.NOTES] = (*usual, *left)

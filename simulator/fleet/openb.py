@@ -1,8 +1,9 @@
 """Node lists of the openb trace: GPUs of a model, CPU and memory; nothing is known about wiring or racks."""
 
-import numpy as np
+import contextlib
+from collections.abc import Iterator
 
-from scheduler.model import fabrics, nodes
+from scheduler.model import fabrics
 from scheduler.model.machine_models import catalog
 from simulator.fleet import fleet_documents
 from simulator.trace import jobs, tables
@@ -22,10 +23,19 @@ def read(source: tables.Table, rack_nodes: int = 0) -> fabrics.Fabric:
     ------
     FleetError
     """
-    try:
+    with fleet_errors(source.file):
         return _read(source, rack_nodes)
+
+
+@contextlib.contextmanager
+def fleet_errors(file: str) -> Iterator[None]:
+    """Raise what is wrong with a table, or with the fabric made of it, as a `FleetError`."""
+    try:
+        yield
     except jobs.TraceError as error:
         raise as_fleet_error(error) from error
+    except fabrics.FabricError as error:
+        raise fleet_documents.FleetError(str(error), file=file) from error
 
 
 def as_fleet_error(error: jobs.TraceError) -> fleet_documents.FleetError:
@@ -49,22 +59,7 @@ def _read(source: tables.Table, rack_nodes: int) -> fabrics.Fabric:
         for row, name in enumerate(names.tolist())
     }
     if not rack_nodes:
-        return _fabric(source, nodes, {}, ())
+        return fabrics.from_paths(nodes, {}, ())
     width = len(str((len(nodes) - 1) // rack_nodes))
-    racks = np.arange(len(nodes)) // rack_nodes
-    paths: dict[str, tuple[str, ...]] = {
-        name: (f"rack-{rack:0{width}d}",) for name, rack in zip(nodes, racks.tolist(), strict=True)
-    }
-    return _fabric(source, nodes, paths, ("rack",))
-
-
-def _fabric(
-    source: tables.Table,
-    nodes: dict[str, nodes.NodeTopology],
-    paths: dict[str, tuple[str, ...]],
-    levels: tuple[str, ...],
-) -> fabrics.Fabric:
-    try:
-        return fabrics.from_paths(nodes, paths, levels)
-    except fabrics.FabricError as error:
-        raise fleet_documents.FleetError(str(error), file=source.file) from error
+    paths = {name: (f"rack-{row // rack_nodes:0{width}d}",) for row, name in enumerate(nodes)}
+    return fabrics.from_paths(nodes, paths, ("rack",))

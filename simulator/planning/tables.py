@@ -47,18 +47,18 @@ def rows(trace: jobs.Trace, price: float) -> list[Row]:
         made += [_of(goals.Measure("wait", "p90", tenant=tenant), f"wait p90, {tenant}") for tenant in tenants]
     made += [
         _of(goals.Measure("completion", "mean"), "completion time, mean"),
-        Row(NEVER, lambda result: float(result.never()), lambda value: units.count(round(value))),
-        Row("GPUs of the fleet", lambda result: float(result.fleet_gpus), lambda value: units.count(round(value))),
+        Row(NEVER, lambda result: float(result.never()), _whole),
+        Row("GPUs of the fleet", lambda result: float(result.fleet_gpus), _whole),
         Row(IN_USE, lambda result: result.utilisation(), units.percent),
-        Row("GPU-hours", lambda result: float(result.gpu_hours().sum()), _hours),
+        Row("GPU-hours", lambda result: float(result.gpu_hours().sum()), _whole),
     ]
     if len(tenants) > 1:
-        made += [Row(f"GPU-hours, {tenant}", _hours_of(tenant), _hours) for tenant in tenants]
+        made += [Row(f"GPU-hours, {tenant}", _hours_of(tenant), _whole) for tenant in tenants]
     if price:
-        made.append(Row("cost of the fleet a month", lambda result: result.fleet_gpus * MONTH_H * price, _hours))
+        made.append(Row("cost of the fleet a month", lambda result: result.fleet_gpus * MONTH_H * price, _whole))
         made.append(Row("cost of a GPU-hour used", lambda result: _used(result, price), _price))
         made.append(Row("cost of a job, mean", lambda result: price * float(result.gpu_hours().mean()), _price))
-        made += [Row(f"cost, {tenant}", _priced(_hours_of(tenant), price), _hours) for tenant in tenants]
+        made += [Row(f"cost, {tenant}", _hours_of(tenant, price), _whole) for tenant in tenants]
     return made
 
 
@@ -130,16 +130,12 @@ def _size(low: int, high: int) -> str:
     )
 
 
-def _hours_of(tenant: str) -> Callable[[cases.Result], float]:
+def _hours_of(tenant: str, price: float = 1.0) -> Callable[[cases.Result], float]:
     def value(result: cases.Result) -> float:
         rows = goals.Measure(tenant=tenant).rows(result.trace)
-        return float(result.gpu_hours()[rows].sum())
+        return price * float(result.gpu_hours()[rows].sum())
 
     return value
-
-
-def _priced(hours: Callable[[cases.Result], float], price: float) -> Callable[[cases.Result], float]:
-    return lambda result: price * hours(result)
 
 
 def _used(result: cases.Result, price: float) -> float:
@@ -161,5 +157,5 @@ def _price(amount: float) -> str:
     return "-" if math.isinf(amount) else f"{amount:.2f}"
 
 
-def _hours(amount: float) -> str:
+def _whole(amount: float) -> str:
     return units.count(round(amount))

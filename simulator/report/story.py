@@ -146,12 +146,8 @@ def drawings(runs: Sequence[scenario.Run]) -> dict[str, page.Drawing]:
 
 def _curves(runs: Sequence[scenario.Run]) -> tuple[page.Block, ...]:
     made = drawings(runs)
-    names = (
-        ("utilisation", "fragmentation", "queue")
-        if len(runs) > 1
-        else ("utilisation", "fragmentation", "queue", "waits")
-    )
-    return tuple(made[name] for name in (*names, *(("bandwidth",) if len(runs) > 1 and "bandwidth" in made else ())))
+    names = ("utilisation", "fragmentation", "queue", "bandwidth" if len(runs) > 1 else "waits")
+    return tuple(made[name] for name in names if name in made)
 
 
 def _waiting(runs: Sequence[scenario.Run]) -> tuple[page.Block, ...]:

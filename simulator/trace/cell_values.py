@@ -92,16 +92,12 @@ class DateOrder:
     formats: tuple[str, ...]
 
 
-def _with_times(date: str, *clocks: str) -> tuple[str, ...]:
-    return tuple(f"{date}{clock}" for clock in clocks)
-
-
 CLOCKS = (" %H:%M:%S%.f", " %H:%M", " %I:%M:%S %p", " %I:%M %p")
 ORDERS = (
-    DateOrder("year first", tuple(f for d in ("%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d") for f in _with_times(d, *CLOCKS))),
-    DateOrder("day first", tuple(f for d in ("%d.%m.%Y", "%d/%m/%Y", "%d-%m-%Y") for f in _with_times(d, *CLOCKS))),
-    DateOrder("month first", tuple(f for d in ("%m/%d/%Y", "%m-%d-%Y") for f in _with_times(d, *CLOCKS))),
-    DateOrder("month by name", tuple(f for d in ("%d %b %Y", "%d-%b-%Y", "%b %d %Y") for f in _with_times(d, *CLOCKS))),
+    DateOrder("year first", tuple(day + clock for day in ("%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d") for clock in CLOCKS)),
+    DateOrder("day first", tuple(day + clock for day in ("%d.%m.%Y", "%d/%m/%Y", "%d-%m-%Y") for clock in CLOCKS)),
+    DateOrder("month first", tuple(day + clock for day in ("%m/%d/%Y", "%m-%d-%Y") for clock in CLOCKS)),
+    DateOrder("month by name", tuple(day + clock for day in ("%d %b %Y", "%d-%b-%Y", "%b %d %Y") for clock in CLOCKS)),
 )
 
 ZONE = r"\s*(?:Z|UTC|GMT|[+-]\d{2}:?\d{2})$"

@@ -234,3 +234,14 @@ def _without_comments(text: str) -> str:
         kept += [text[start : begin.start()], "\n" * text.count("\n", begin.start(), end.end())]
         start = end.end()
     return "".join(kept) + text[start:]
+
+
+def file_parts(path: Path, error: type[bad_input.BadInput]) -> Iterator[document.Document]:
+    """Yield the documents of a file that are not empty; lines are counted from its beginning.
+
+    Raises
+    ------
+    BadInput
+        Of the class `error`.
+    """
+    yield from parts(str(path), document.read_text(path, error), error)

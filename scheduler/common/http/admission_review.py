@@ -181,6 +181,6 @@ def allowed(uid: str, patch: Sequence[Mapping[str, Any]] = (), warnings: Sequenc
     return extender_messages.encode(Reply(answer))
 
 
-def denied(uid: str, message: str) -> bytes:
-    """Encode that the pod may not be created."""
-    return extender_messages.encode(Reply(Answer(uid, False, status=Status(422, "Invalid", message))))
+def denied(uid: str, message: str, code: int = 422, reason: str = "Invalid") -> bytes:
+    """Encode that the object may not be created."""
+    return extender_messages.encode(Reply(Answer(uid, False, status=Status(code, reason, message))))

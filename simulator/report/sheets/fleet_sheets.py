@@ -1,7 +1,8 @@
 """What a fleet consists of, as tables, a tree and a document."""
 
+import itertools
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from rich import text, tree
 
@@ -72,22 +73,11 @@ def _description(machine: nodes.NodeTopology) -> tuple[str, ...]:
 
 def _grow(source: fabrics.Fabric, domain: str, branch: tree.Tree) -> None:
     """Add the children of a domain, runs of equal ones once."""
-    for names in _runs(source, source.children(domain)):
+    for _, alike in itertools.groupby(source.children(domain), lambda child: _signature(source, child)):
+        names = list(alike)
         grown = branch.add(_label(source, names[0], len(names), names[-1]))
         if source.level(names[0]) != fabrics.NODE_LEVEL:
             _grow(source, names[0], grown)
-
-
-def _runs(source: fabrics.Fabric, names: Sequence[str]) -> Iterator[list[str]]:
-    """Yield stretches of siblings that look the same from here down."""
-    run: list[str] = []
-    for name in names:
-        if run and _signature(source, run[0]) != _signature(source, name):
-            yield run
-            run = []
-        run.append(name)
-    if run:
-        yield run
 
 
 def _signature(source: fabrics.Fabric, domain: str) -> tuple[object, ...]:

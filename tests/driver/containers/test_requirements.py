@@ -9,12 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from dra_driver import config, doctor_checks
+from dra_driver import config
+from dra_driver.commands.diagnosis import nvidia
+from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from scheduler.model import nodes
 from tests.driver import host
 from tests.driver.containers import layouts
 
-OK, WARN, FAIL = doctor_checks.Verdict.OK, doctor_checks.Verdict.WARN, doctor_checks.Verdict.FAIL
+OK, WARN, FAIL = Verdict.OK, Verdict.WARN, Verdict.FAIL
 MACHINES = {kind: host.machine(kind) for kind in ("hgx-h100", "gb200-nvl72")}
 
 
@@ -35,12 +37,12 @@ def root(hosts: layouts.Build, tmp_path: Path) -> Path:
     return root
 
 
-def findings(root: Path, kind: str = "hgx-h100", mig: bool = False) -> dict[str, doctor_checks.Finding]:
+def findings(root: Path, kind: str = "hgx-h100", mig: bool = False) -> dict[str, Finding]:
     machine = MACHINES[kind]
     if mig:
         machine = replace(machine, gpus=tuple(replace(gpu, mig_enabled=True) for gpu in machine.gpus))
     settings = config.Config(node_name="node-a", root=root, plugins=root / "plugins")
-    return {finding.what: finding for finding in doctor_checks.gpu_driver(settings, machine, layouts.RELEASE)}
+    return {finding.what: finding for finding in nvidia.gpu_driver(settings, machine, layouts.RELEASE)}
 
 
 def test_a_host_that_lacks_nothing_is_all_right(root: Path) -> None:
@@ -89,7 +91,7 @@ def without_majors(root: Path) -> None:
     ],
 )
 def test_what_is_missing_is_named_with_its_remedy(
-    root: Path, change: Callable[[Path], None], what: str, verdict: doctor_checks.Verdict, words: tuple[str, str]
+    root: Path, change: Callable[[Path], None], what: str, verdict: Verdict, words: tuple[str, str]
 ) -> None:
     change(root)
     finding = findings(root, "gb200-nvl72", mig=True)[what]
@@ -99,9 +101,7 @@ def test_what_is_missing_is_named_with_its_remedy(
 
 @pytest.mark.parametrize("switches", host.SWITCHES)
 @pytest.mark.parametrize(("process", "verdict"), [("nv-fabricmanage", OK), ("systemd", FAIL)])
-def test_switches_need_their_manager(
-    root: Path, process: str, verdict: doctor_checks.Verdict, switches: dict[str, str]
-) -> None:
+def test_switches_need_their_manager(root: Path, process: str, verdict: Verdict, switches: dict[str, str]) -> None:
     host.with_files(root, {"proc/812/comm": f"{process}\n", **switches})
     finding = findings(root)["fabric manager"]
     assert finding.verdict is verdict and ("start it" in finding.remedy) == (verdict is FAIL)
@@ -119,7 +119,7 @@ def test_a_driver_that_does_not_answer_has_its_files_looked_at(root: Path, loade
     """Its libraries are all right if they are of the release of the kernel's module, or if none is loaded."""
     host.with_files(root, {"proc/driver/nvidia/version": f"NVRM version: {loaded}\n"})
     settings = config.Config(node_name="node-a", root=root)
-    silent = doctor_checks.gpu_driver(settings, nodes.NodeTopology("node-a"), "")
+    silent = nvidia.gpu_driver(settings, nodes.NodeTopology("node-a"), "")
     [finding] = [finding for finding in silent if finding.what == "libraries"]
     assert finding.verdict is (FAIL if loaded == "580.65.06" else OK)
     assert (loaded or layouts.RELEASE) in finding.found
