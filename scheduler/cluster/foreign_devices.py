@@ -89,7 +89,7 @@ def doubles_text(known: world.World, gang: gangs.Gang) -> str:
     return f"; {_is_one(first)}" if (first := min(copies, default=None)) else ""
 
 
-def awaited(known: world.World, gang: gangs.Gang) -> str:
+def too_few_distinct(known: world.World, gang: gangs.Gang) -> str:
     """Say that a gang needs more devices than there are, since several nodes publish the same; "" if it does not."""
     for supply in _asked(known, gang) if gang.minimum > 1 else ():
         first = (role.request for rank, role, _ in gang.ranks() if rank < gang.minimum)

@@ -38,7 +38,7 @@ def borrowed(pod: pods.Pod, known: world.World) -> dict[str, claims.Claim]:
     )
 
 
-def awaited(pod: pods.Pod, known: world.World) -> pods.Pod | None:
+def pending_holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
     """Return a pod of another gang that has still to get the devices for a claim of a pod: they decide its node."""
     gang = known.gang_of(pod)
     firsts = filter(None, (_first(claim, known) for claim in _lent(pod, known) if claim.rows is None))

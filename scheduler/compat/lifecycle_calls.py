@@ -7,28 +7,24 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.lifecycle import (
-    adoptions,
-    bindings,
-    cooldowns,
-    missing_pods,
-    node_shortages,
-    transitions,
-    unschedulable_nodes,
-)
-from scheduler.lifecycle.phases import (
-    driverless_pods,
-    gang_ends,
+from scheduler.lifecycle import adoptions, cooldowns, node_shortages, transitions, unschedulable_nodes
+from scheduler.lifecycle.holds import (
     gated_members,
     group_minimum,
-    incomplete_gangs,
-    inherited_claims,
     outranked_gangs,
-    pending_followers,
-    running_gangs,
     self_affinity,
     stale_gangs,
     unplaced_members,
+)
+from scheduler.lifecycle.phases import (
+    bindings,
+    driverless_pods,
+    gang_ends,
+    incomplete_gangs,
+    inherited_claims,
+    missing_pods,
+    pending_followers,
+    running_gangs,
 )
 from scheduler.lifecycle.views import gang_views, last_checkpoints, occupied_devices, plan_members
 from scheduler.messages import gang_messages, missing_pod_messages

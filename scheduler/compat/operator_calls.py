@@ -390,7 +390,7 @@ def queue_awaited(core: Any, gang: Any, workload: observed_gangs.ObservedGang) -
     """Return a gang as one that waits while its Queue is closed, or too few devices are distinct."""
 
     def distinct(cluster: Any, seen: observed_gangs.ObservedGang, now: float) -> holds.Verdict | None:
-        why = foreign_devices.awaited(core.known, seen.gang) if seen.gang else ""
+        why = foreign_devices.too_few_distinct(core.known, seen.gang) if seen.gang else ""
         return holds.wait(seen, why, release=True) if why else None
 
     return _applying(distinct)(core, gang, _applying(volcano.hold_for_queue)(core, gang, workload, 0.0), 0.0)

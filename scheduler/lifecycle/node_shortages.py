@@ -7,7 +7,7 @@ the condition only, and kube-scheduler does not evaluate gated pods: so Muster w
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Condition, SetCondition, Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import self_affinity
+from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import occupied_devices, other_devices, scheduler_signs
 from scheduler.model import names

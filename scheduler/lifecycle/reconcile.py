@@ -6,14 +6,8 @@ from dataclasses import replace
 from scheduler.lifecycle import adoptions, gang_phases, holds, node_shortages, patience, transitions
 from scheduler.lifecycle.actions import AnnotateTerms, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import (
-    driverless_pods,
-    gang_ends,
-    incomplete_gangs,
-    running_gangs,
-    self_affinity,
-    starting_gangs,
-)
+from scheduler.lifecycle.holds import self_affinity
+from scheduler.lifecycle.phases import driverless_pods, gang_ends, incomplete_gangs, running_gangs, starting_gangs
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import pins, plan_members, used_quotas
 from scheduler.workloads import identities, replacements

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from scheduler.lifecycle import missing_pods, tracked_gangs
+from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.phases import missing_pods
 from scheduler.model import reasons
 from scheduler.objects import pods
 from scheduler.workloads import operators, outlines, well_known

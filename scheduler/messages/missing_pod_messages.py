@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from scheduler.lifecycle import missing_pods
 from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import unbound_pods, used_quotas
 from scheduler.messages import gang_messages, group_minimums

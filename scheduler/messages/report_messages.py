@@ -84,7 +84,7 @@ def _unbound(report: Report, cause: str) -> str:
 
 def _timeout(ctx: Context, report: Report) -> str:
     if gated := [pod for pod in report.pods if names.GATE in pod.gates]:
-        return gang_messages.unreleased(gated, report.seconds, report.gang.said)
+        return gang_messages.unreleased(gated, report.seconds, report.gang.status.message)
     cause = report.detail or unbound_pods.first_exclusion(ctx, report.gang, report.pods)
     if cause or any(map(scheduler_signs.is_refused, report.pods)):
         return _with_volumes(ctx, report, _unbound(report, cause))

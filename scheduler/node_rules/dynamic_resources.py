@@ -33,7 +33,7 @@ class DynamicResources(framework.NodeRule):
             raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
         if reservation := full(pod, known):
             raise outlines.NotYet(reservation)
-        if (first := shared_claims.awaited(pod, known)) is not None:
+        if (first := shared_claims.pending_holder(pod, known)) is not None:
             raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:

@@ -10,9 +10,9 @@ import pytest
 from scheduler import lifecycle
 from scheduler.cluster import fleet, world
 from scheduler.gang import events
-from scheduler.lifecycle import bindings, context, gang_phases, gang_registry, holds, patience, reconcile
+from scheduler.lifecycle import context, gang_phases, gang_registry, holds, patience, reconcile
 from scheduler.lifecycle.actions import Decide, Do, GiveUp, Task, WakeAt
-from scheduler.lifecycle.phases import gang_ends, incomplete_gangs, starting_gangs
+from scheduler.lifecycle.phases import bindings, gang_ends, incomplete_gangs, starting_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.views import gang_views, scheduler_signs
 from scheduler.objects import pods

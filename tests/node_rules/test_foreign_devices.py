@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.lifecycle.phases import self_affinity
+from scheduler.lifecycle.holds import self_affinity
 from tests.support import live, other_drivers
 from tests.support.cluster_nodes import SLICES, label, nodes
 from tests.support.other_drivers import DRIVER, pinned, publish, with_port

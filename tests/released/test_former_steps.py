@@ -5,8 +5,8 @@ from unittest import mock
 import pytest
 
 from scheduler.cluster import fleet
-from scheduler.lifecycle import gang_registry, missing_pods, patience, tracked_gangs
-from scheduler.lifecycle.phases import gang_ends
+from scheduler.lifecycle import gang_registry, patience, tracked_gangs
+from scheduler.lifecycle.phases import gang_ends, missing_pods
 from scheduler.lifecycle.views import gang_views
 from scheduler.objects import pods
 from scheduler.service.loop import decisions

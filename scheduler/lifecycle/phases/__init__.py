@@ -1,1 +1,1 @@
-"""What a look at a gang does in each phase of its life: incomplete, running, at its end."""
+"""The step of each phase, and the parts of those steps. `reconcile.STEPS` lists them."""

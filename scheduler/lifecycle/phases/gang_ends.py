@@ -3,12 +3,13 @@
 from scheduler.gang import deadlines, events
 from scheduler.gang.reservations import short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose
-from scheduler.lifecycle import gang_phases, missing_pods, patience, transitions
+from scheduler.lifecycle import gang_phases, patience, transitions
 from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import restarts
+from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import restarts
 from scheduler.workloads import identities, interfaces, operators, outlines, replacements, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
 

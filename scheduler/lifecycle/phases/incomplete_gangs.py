@@ -4,20 +4,22 @@ import math
 
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events
-from scheduler.lifecycle import actions, adoptions, gang_phases, missing_pods, patience, transitions
+from scheduler.lifecycle import actions, adoptions, gang_phases, patience, transitions
 from scheduler.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import gang_ends, queued_groups, running_gangs
+from scheduler.lifecycle.phases import gang_ends, missing_pods, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import used_quotas, volume_holders
+from scheduler.lifecycle.views import queued_groups, used_quotas, volume_holders
 from scheduler.model import names
 from scheduler.objects import pods
 
 
 def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Adopt what runs of a gang, and wait for the rest."""
-    if transitions.is_withdrawable(ctx, gang) and any(shared_claims.awaited(pod, ctx.known) for pod in gang.pods):
+    if transitions.is_withdrawable(ctx, gang) and any(
+        shared_claims.pending_holder(pod, ctx.known) for pod in gang.pods
+    ):
         # It waits for another gang to get a shared claim, and would hold that one's capacity.
         yield from transitions.withdraw(ctx, gang, now)
     if not ctx.machine.knows(gang.key) and not gang.workload.evicted:

@@ -3,10 +3,11 @@
 from dataclasses import replace
 
 from scheduler.gang import events
-from scheduler.lifecycle import bindings, cooldowns, missing_pods, patience, tracked_gangs, transitions
+from scheduler.lifecycle import cooldowns, patience, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Do, Requeue, Step, Task, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import stale_gangs
+from scheduler.lifecycle.holds import stale_gangs
+from scheduler.lifecycle.phases import bindings, missing_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import last_checkpoints, partial_growths, running_parts

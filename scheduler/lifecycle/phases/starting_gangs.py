@@ -4,7 +4,8 @@ from scheduler.gang import events
 from scheduler.lifecycle import adoptions, tracked_gangs, transitions
 from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import gang_ends, running_gangs, unplaced_members
+from scheduler.lifecycle.holds import unplaced_members
+from scheduler.lifecycle.phases import gang_ends, running_gangs
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import write_checks

@@ -50,15 +50,15 @@ class _Nodes:
         return set().union(*(self.having(listing.key, value) for value in listing.values))
 
 
-def reached(pod: pods.Pod, fellows: Iterable[pods.Pod], known: world.World) -> tuple[tuple[str, ...], str] | None:
-    """Return the nodes of a pod to which the most fellows can follow, and one of these; None where any node will do.
+def reached(pod: pods.Pod, peers: Iterable[pods.Pod], known: world.World) -> tuple[tuple[str, ...], str] | None:
+    """Return the nodes of a pod to which the most peers can follow, and one of these; None where any node will do.
 
-    There are no such nodes if the most have their volumes where no node is now. A fellow does not count if it would wait in
-    vain: for a selector, a claim, or the one node of its volume. For a pod with a bound volume, a fellow counts only if it
+    There are no such nodes if the most have their volumes where no node is now. A peer does not count if it would wait in
+    vain: for a selector, a claim, or the one node of its volume. For a pod with a bound volume, a peer counts only if it
     has some of the pod's nodes and no others: so no two pods wait for each other.
     """
     tied: dict[tuple[volumes.Terms, volumes.Terms, tuple[str, ...]], list[str]] = defaultdict(list)
-    for other in fellows:
+    for other in peers:
         if (places := volume_binding.bound(other, known)) and _can_mount(other, places, known):
             keys = tuple(term.topology for term in other.affinity if not term.apart)
             tied[places, _usable(other, places), keys].append(other.name)
@@ -112,7 +112,7 @@ def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
 
 
 def _may_come(usable: volumes.Terms, own: volumes.Terms) -> bool:
-    """Return whether a new node could suit both a fellow and the first pod."""
+    """Return whether a new node could suit both a peer and the first pod."""
     return any(
         not _names_node(term) and not volume_binding.exclude(term, (*term, *other))
         for term, other in itertools.product(usable, own or ((),))

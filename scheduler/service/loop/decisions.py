@@ -19,7 +19,7 @@ from scheduler.lifecycle import (
     tracked_gangs,
     transitions,
 )
-from scheduler.lifecycle.phases import stale_gangs
+from scheduler.lifecycle.holds import stale_gangs
 from scheduler.lifecycle.views import gang_views, plan_members, scheduler_signs
 from scheduler.messages import (
     cause_finders,

@@ -5,14 +5,8 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
 from scheduler.lifecycle import adoptions, late_writes, outcomes, patience, queue_places, reconcile, transitions
-from scheduler.lifecycle.phases import (
-    gang_ends,
-    gated_members,
-    incomplete_gangs,
-    inherited_claims,
-    running_gangs,
-    stale_gangs,
-)
+from scheduler.lifecycle.holds import gated_members, stale_gangs
+from scheduler.lifecycle.phases import gang_ends, incomplete_gangs, inherited_claims, running_gangs
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages
 from scheduler.objects import pods

@@ -8,7 +8,7 @@ from scheduler.cluster import mirror
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.kueue import unannotated_pods
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
-from scheduler.lifecycle.phases import queued_groups
+from scheduler.lifecycle.views import queued_groups
 from scheduler.messages import gang_messages, refusal_messages, reservation_answer
 from scheduler.model import names
 from scheduler.objects import kueue, pods

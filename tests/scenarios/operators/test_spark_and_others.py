@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle.phases import queued_groups
+from scheduler.lifecycle.views import queued_groups
 from scheduler.model import levels, names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known

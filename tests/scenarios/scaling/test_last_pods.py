@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle import missing_pods
+from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.views import unbound_pods
 from scheduler.writer import gang_reports
 from tests.support import live, scenarios, towns

@@ -11,7 +11,7 @@ import pytest
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.lifecycle import overdue_pods
-from scheduler.lifecycle.phases import unplaced_members
+from scheduler.lifecycle.holds import unplaced_members
 from scheduler.lifecycle.views import refused_nodes
 from scheduler.model import names
 from scheduler.service.loop import usage_updates

@@ -10,7 +10,7 @@ from scheduler.cluster import gang_index, webhook_lookup
 from scheduler.common.apiserver import errors
 from scheduler.common.http import admission_review
 from scheduler.lifecycle import patience
-from scheduler.lifecycle.phases import unplaced_members
+from scheduler.lifecycle.holds import unplaced_members
 from scheduler.model import names
 from scheduler.web import admission
 from scheduler.workloads import well_known

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from scheduler.cluster import foreign_devices
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import group_minimum, self_affinity, stale_gangs, unplaced_members
+from scheduler.lifecycle.holds import group_minimum, self_affinity, stale_gangs, unplaced_members
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.workloads import holds, operators
 from scheduler.workloads.holds import Verdict
@@ -21,7 +21,7 @@ def hold_until_devices_are_distinct(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
 ) -> Verdict | None:
     """Hold a gang while another driver publishes too few distinct devices for it."""
-    why = foreign_devices.awaited(ctx.known, workload.gang) if workload.gang else ""
+    why = foreign_devices.too_few_distinct(ctx.known, workload.gang) if workload.gang else ""
     return holds.wait(workload, why, release=True) if why else None
 
 

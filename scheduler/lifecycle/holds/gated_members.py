@@ -3,7 +3,7 @@
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Condition, SetCondition, Step, Ungate, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import outranked_gangs
+from scheduler.lifecycle.holds import outranked_gangs
 from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, operators, well_known

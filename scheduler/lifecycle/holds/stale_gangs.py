@@ -15,9 +15,8 @@ from scheduler.lifecycle.actions import (
     WakeAt,
 )
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import wanted_capacity
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import disruption_budgets, plan_members
+from scheduler.lifecycle.views import disruption_budgets, plan_members, wanted_capacity
 from scheduler.model import gangs, node_admission, requests
 from scheduler.node_rules import inter_pod_affinity, volume_binding
 from scheduler.objects import pods, volumes

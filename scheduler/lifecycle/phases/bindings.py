@@ -9,10 +9,17 @@ from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import gang_phases, patience, transitions
 from scheduler.lifecycle.actions import Condition, Decide, Do, GiveUp, Requeue, SetCondition, Step, Task, Ungate, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import driverless_pods, wanted_capacity
+from scheduler.lifecycle.phases import driverless_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views import pins, refused_nodes, scheduler_signs, unattached_devices, unbound_pods
+from scheduler.lifecycle.views import (
+    pins,
+    refused_nodes,
+    scheduler_signs,
+    unattached_devices,
+    unbound_pods,
+    wanted_capacity,
+)
 from scheduler.lifecycle.views.scheduler_signs import is_refused
 from scheduler.model import gangs, names
 from scheduler.objects.pods import Pod

@@ -11,7 +11,7 @@ from scheduler.cluster import world
 from scheduler.gang import preemptible_gangs
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.phases import outranked_gangs
+from scheduler.lifecycle.holds import outranked_gangs
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, names
 from scheduler.node_rules import inter_pod_affinity
