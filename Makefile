@@ -71,7 +71,7 @@ stages: $(STAMP)
 
 EVERY_TEST := scheduler simulator dra_driver muster_gateway tests
 name = $(@:stage-%=%)
-PYTEST_STAGE = $(BIN)/python -m pytest -q -rs --stage=$(name) --junitxml=build/junit/$(name).xml
+PYTEST_STAGE = $(BIN)/python -m pytest -q -rs --continue-on-collection-errors --stage=$(name) --junitxml=build/junit/$(name).xml
 record = echo "$$(test $$code = 0 && echo passed || echo FAILED) in $$SECONDS s" >build/stages/$(name).result; exit $(if $(RECORD_ONLY),0,$$code)
 # One stage at a time prints as it goes; those beside it print their output in one piece, when they end.
 shown = mkdir -p build/stages; printf '\n== %s\n' $(name); $(1) 2>&1 | tee build/stages/$(name).log; code=$${PIPESTATUS[0]}; $(record)
