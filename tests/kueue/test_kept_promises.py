@@ -213,7 +213,7 @@ async def test_a_gate_does_not_hide_the_answer(
     await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), changed, client.MERGE)
     tracked = shell(home).tracked
     await until(lambda: any("seen" in each.pod.labels for gang in tracked.values() for each in gang.workload.members))
-    assert "not planned yet" not in tracked["default/job-ring"].said
+    assert "not planned yet" not in tracked["default/job-ring"].status.message
 
 
 @pytest.mark.parametrize("late", [False, True])

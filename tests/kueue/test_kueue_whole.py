@@ -154,7 +154,7 @@ async def test_pods_that_ask_for_more_than_was_reserved_wait_and_are_not_deleted
     gang = shell(home).tracked["default/job-kata"]
 
     async def said() -> bool:
-        return "PodLargerThanNode" in gang.said
+        return "PodLargerThanNode" in gang.status.message
 
     await home.until(said)
     assert set(await home.pods()) == {"kata-0"}
@@ -381,7 +381,7 @@ async def test_a_workload_that_was_sent_away_takes_nothing_from_anybody(home: li
     entry = await state(home, "greedy", "Retry")
     assert home.scheduler and home.scheduler.loop
     [waiting] = home.scheduler.loop.declined()
-    assert (waiting.state.value, waiting.workload.identity.owner) == ("Waiting", "greedy") and waiting.said
+    assert (waiting.state.value, waiting.workload.identity.owner) == ("Waiting", "greedy") and waiting.status.message
     assert "Ended" not in {entry.what for entry in home.scheduler.past.of(waiting.key)}
     assert waiting.workload not in home.scheduler.past.ended_gangs()
     assert "no gang" in entry["message"] or "lacks" in entry["message"]

@@ -44,7 +44,7 @@ async def test_the_next_leader_looks_for_no_room_for_pods_that_have_succeeded(ho
     await fake_kueue.admit(home, "next", 1)
     await home.start()
     await fake_kueue.state(home, "next", "Retry")
-    assert "more" not in fake_kueue.shell(home).tracked["default/job-ring"].said
+    assert "more" not in fake_kueue.shell(home).tracked["default/job-ring"].status.message
 
 
 async def idle(home: live.Cluster) -> set[str]:

@@ -85,17 +85,17 @@ def test_a_release_is_announced_only_for_new_pods() -> None:
     announced = []
     for plan in (PLAN, LARGER, PLAN):
         gang.writes(plan)
-        announced.append(gang.announces())
+        announced.append(gang.announce())
     assert announced == [True, True, False]
 
 
 def test_the_same_message_is_not_said_twice() -> None:
     gang = TrackedGang(seen(2))
-    assert [gang.says(text) for text in ("no room", "no room", "", "no room")] == [True, False, True, True]
+    assert [gang.set_message(text) for text in ("no room", "no room", "", "no room")] == [True, False, True, True]
 
 
 def test_a_release_is_announced_after_a_wait() -> None:
     gang = TrackedGang(seen(2))
-    gang.has_told_of_wait()
+    gang.status.wait_event_pods = frozenset(gang.uids)
     gang.writes(PLAN)
-    assert gang.announces()
+    assert gang.announce()

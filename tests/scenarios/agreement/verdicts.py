@@ -145,7 +145,7 @@ class Site:
         made = [await self._create(pod) for pod in self._first_pods(True, await self._create_owner(True))]
         wanted = {pod["metadata"]["name"] for pod in made if "resourceClaims" in pod["spec"]}
         await asyncio.sleep(SETTLED_S)
-        said = (gang.said for key, gang in fake_kueue.shell(self.home).tracked.items() if NAME in key)
+        said = (gang.status.message for key, gang in fake_kueue.shell(self.home).tracked.items() if NAME in key)
         enough = any if names.MIN_MEMBER in made[0]["metadata"]["annotations"] else all
         placed = await self.home.claims()
         return Verdict(enough(name in placed for name in wanted), "; ".join(said))

@@ -93,7 +93,9 @@ async def test_a_gang_whose_owner_has_ended_is_not_said_to_wait(
         if end == "deleted":
             await home.api.delete(job)
         tracked = fake_kueue.shell(home).tracked
-        await until(lambda: tracked["default/job-first"].said.startswith("the gang ends: 1 pod still has its devices"))
+        await until(
+            lambda: tracked["default/job-first"].status.message.startswith("the gang ends: 1 pod still has its devices")
+        )
 
 
 async def test_a_worker_that_outlives_its_replica_is_said_to_end_once_it_is_deleted(tmp_path: Path) -> None:

@@ -236,7 +236,7 @@ async def test_a_node_whose_kubelet_rejects_a_pod_is_left_out_for_a_while(home: 
 
     async def said() -> bool:
         return (
-            "since the kubelet refused a pod" in tracked["default/pod-w-e"].said
+            "since the kubelet refused a pod" in tracked["default/pod-w-e"].status.message
             if "default/pod-w-e" in tracked
             else False
         )

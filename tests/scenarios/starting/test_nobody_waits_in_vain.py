@@ -401,7 +401,7 @@ async def test_a_preemptor_waits_as_long_as_its_victim_is_given_to_end(
         await asyncio.sleep(1.0)
         assert home.scheduler and home.scheduler.loop
         [waiting] = [gang for key, gang in home.scheduler.loop.tracked.items() if "important" in key]
-        assert waiting.failures == 0 and waiting.plan is not None and "pod weak" in waiting.said
+        assert waiting.failures == 0 and waiting.plan is not None and "pod weak" in waiting.status.message
         await home.api.delete(f"{PODS}/weak", grace_s=0)
         await home.bound("important")
 

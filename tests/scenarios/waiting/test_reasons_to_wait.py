@@ -38,7 +38,7 @@ async def told(home: live.Cluster, pod: str, *words: str) -> str:
 
     async def ask() -> str:
         gang = home.scheduler.loop.tracked.get(f"default/pod-{pod}")  # type: ignore[union-attr]
-        said = gang.said if gang is not None else ""
+        said = gang.status.message if gang is not None else ""
         return said if all(word in said for word in words) else ""
 
     answer: str = await home.until(ask)
@@ -178,7 +178,7 @@ async def test_a_corrected_deployment_that_has_not_started_is_told_the_way_out(
     async def said(words: str) -> str:
         async def ask() -> str:
             gang = home.scheduler.loop.tracked.get("default/gang-web")  # type: ignore[union-attr]
-            return gang.said if gang is not None and words in gang.said else ""
+            return gang.status.message if gang is not None and words in gang.status.message else ""
 
         return str(await home.until(ask))
 
