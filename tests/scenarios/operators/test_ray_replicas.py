@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model.names import TASK_GROUP, TASK_GROUPS
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.groups import task_minimums
 from scheduler.workloads.operators import coscheduling, ray
+from scheduler.workloads.operators.yunikorn import TASK_GROUP, TASK_GROUPS
 from tests.scenarios.operators.batch_groups import (
     KAI,
     SIGS,
