@@ -11,7 +11,7 @@ from xml.etree import ElementTree
 
 ROOT = Path(__file__).parents[1]
 LIST = ROOT / "tests/slow.txt"
-LIMIT_S = 0.6
+LIMIT_S = 0.5
 """The processor time that the cases of a test function may take on average."""
 HEAD = "# Too slow for `make test`; `make test-cluster` runs them. Written by `make durations`.\n"
 
