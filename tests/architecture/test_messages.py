@@ -54,6 +54,8 @@ def functions() -> list[tuple[str, ast.stmt]]:
 
 def is_sentence(node: ast.AST, file: str) -> bool:
     match node:
+        case ast.Attribute(value=ast.Attribute(attr="status"), attr="message"):
+            return True
         case ast.Attribute(attr=name):
             return name in FIELDS
         case ast.Name(id=name):
@@ -93,7 +95,7 @@ def readings(code: ast.AST, file: str) -> Iterator[ast.expr]:
         "each.passing.startswith(DRAWN)",
         're.fullmatch("PodGroup", gang.workload.waiting_for)',
         'gang_messages.where(gang).replace("a", "b")',
-        'gang.said == "the gang runs"',
+        'gang.status.message == "the gang runs"',
     ],
 )
 def test_reading_a_sentence_is_recognized(code: str) -> None:
