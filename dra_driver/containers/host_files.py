@@ -230,10 +230,6 @@ class HostFiles:
         """Return the program that writes a container's loader cache, from the root of the host; "" if there is none."""
         return next((name for name in HOOK_PROGRAMS if driver_roots.find(self.root, name)), "")
 
-    def makes_compatible(self) -> bool:
-        """Return whether the toolkit on the host has the hook for images with a newer CUDA than the GPU driver's."""
-        return COMPATIBILITY_HOOK in self.known_hooks()
-
     def known_hooks(self) -> frozenset[str]:
         """Return those hooks of the toolkit on the host that older ones lack: with an unknown one no container starts."""
         name = self.hook_program()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Annotated, Literal
 
 import pydantic
@@ -182,26 +181,6 @@ class GatewayPolicy(_Frozen):
     kind: Literal["GatewayPolicy"]
     metadata: Metadata
     spec: PolicySpec
-
-
-def read(path: Path) -> GatewayPolicy:
-    """Read a policy.
-
-    Raises
-    ------
-    PolicyError
-    """
-    return checked(document.read(path, PolicyError))
-
-
-def parse(file: str, text: str) -> GatewayPolicy:
-    """Read a policy from text; `file` is its name in messages.
-
-    Raises
-    ------
-    PolicyError
-    """
-    return checked(document.parse(file, text, PolicyError))
 
 
 def checked(source: document.Document) -> GatewayPolicy:

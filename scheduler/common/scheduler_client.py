@@ -184,8 +184,8 @@ class Scheduler:
         except errors.UNANSWERED as error:
             text = str(error) or f"no answer within {self.api.timeout_s:.0f} s"
             raise Unreachable(f"{self._place()} can't be reached: {text}; {self._remedy()}") from error
-        except orjson.JSONDecodeError as error:
-            raise Unreachable(f"{self._place()} answers, but not as Muster does; {self._remedy()}") from error
+        except orjson.JSONDecodeError:
+            answer = None
         if not isinstance(answer, dict):
             raise Unreachable(f"{self._place()} answers, but not as Muster does; {self._remedy()}")
         return answer

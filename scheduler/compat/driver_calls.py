@@ -3,6 +3,7 @@
 import re
 from typing import Any
 
+from dra_driver.containers import host_files
 from dra_driver.health import watcher
 from dra_driver.kubelet import instances
 from dra_driver.metrics import scrape
@@ -58,3 +59,8 @@ class Scrape(scrape.Scraper):
         call = _named("devices found watching store kubelet tenants_of state registry_", given, named)
         sources = scrape.UserSources(call.pop("store"), call.pop("kubelet"), call.pop("tenants_of"))
         super().__init__(discovered=call.pop("found"), sources=sources, **call)
+
+
+def makes_compatible(files: host_files.HostFiles) -> bool:
+    """Return whether the toolkit on the host has the hook for images with a newer CUDA than the GPU driver's."""
+    return host_files.COMPATIBILITY_HOOK in files.known_hooks()

@@ -1,4 +1,4 @@
-"""What the releases offered of the explanations, and no program of Muster calls."""
+"""What the releases offered of the webhook and the explanations, and no program of Muster calls."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -7,6 +7,7 @@ from typing import TypeVar
 from scheduler.cluster import fleet, mirror
 from scheduler.explain import unavailable_gpus
 from scheduler.snapshot import snapshots
+from scheduler.web import admission
 
 _Value = TypeVar("_Value")
 
@@ -31,3 +32,14 @@ class Overlay(Mapping[mirror.Key, _Value]):
 def failed_gpus(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> unavailable_gpus.Masks:
     """Return the GPUs of each node that have failed or that a taint keeps pods off, as bits, (N,)."""
     return unavailable_gpus.of(compiled, snapshot).failed
+
+
+def answer(known: admission.ClusterLookup, body: bytes | bytearray) -> bytes:
+    """Answer one review.
+
+    Raises
+    ------
+    BadRequest
+        Not a review of a pod.
+    """
+    return admission.decided(known, body)[0]

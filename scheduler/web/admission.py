@@ -137,17 +137,6 @@ def untraced(decision_id: str, given: str) -> str:
     return ""
 
 
-def answer(known: ClusterLookup, body: bytes | bytearray) -> bytes:
-    """Answer one review.
-
-    Raises
-    ------
-    BadRequest
-        Not a review of a pod.
-    """
-    return decided(known, body)[0]
-
-
 def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced) -> tuple[bytes, AdmissionVerdict]:
     """Answer one review, and return what was decided.
 

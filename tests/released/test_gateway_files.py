@@ -35,6 +35,7 @@ def records(folder: Path) -> list[dict]:
     return [log.record(entry) for _, entry in log.all()]
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_the_policy_reads_as_it_did_and_passes_its_examples(release: Path) -> None:
     policy = policy_documents.read(release / "gateway/policy.yaml").model_dump(mode="json", by_alias=True)
     assert list(stored.differences(policy, stored.load("gateway/read.json", release)["policy"])) == []

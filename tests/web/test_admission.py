@@ -387,7 +387,7 @@ BAD = {
 @pytest.mark.parametrize("name", BAD)
 def test_what_is_no_review_is_refused(name: str) -> None:
     with pytest.raises(extender_messages.BadRequest) as refused:
-        admission.answer(Cluster(), BAD[name])
+        admission.decided(Cluster(), BAD[name])
     assert 10 < len(str(refused.value)) < 400
 
 
