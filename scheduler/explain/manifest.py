@@ -260,8 +260,8 @@ class _Reader:
 
     def _specs(self, pod: pods.Pod) -> Mapping[str, claims.Spec]:
         store, own = self.known.store, self.manifest
-        named = ChainMap(own.named, store["claims"])  # type: ignore[arg-type]  # it is only read
-        templates = ChainMap(own.templates, store["templates"])  # type: ignore[arg-type]
+        named = ChainMap[mirror.Key, claims.Claim](own.named, store["claims"])  # type: ignore[arg-type]  # only read
+        templates = ChainMap[mirror.Key, claims.Spec](own.templates, store["templates"])  # type: ignore[arg-type]
         return pod_requests.asked(pod, named, templates)
 
     def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
