@@ -638,7 +638,7 @@ class MachineState:
         """Return what the followers of a gang have."""
         if not any(role.followers for role in gang.roles):
             return ()
-        own = (holding for holding in self.held if gang.name in holding.gang.parents)
+        own = (holding for holding in self.held if holding.gang.follows(gang.name))
         return tuple(grant for holding in own for grant in holding.placement.grants)
 
     def _seats(

@@ -335,6 +335,10 @@ class Gang:
         for problem in _problems(self):
             raise ValueError(f"gang {self.name}: {problem}")
 
+    def follows(self, leader: str) -> bool:
+        """Return whether it is a later stage of the gang with that name."""
+        return leader in self.parents
+
     @property
     def size(self) -> int:
         """Return the number of pods."""

@@ -37,7 +37,7 @@ POLICIES = {
     Purpose.STARVING: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
-    Purpose.FOLLOWERS: Policy(lambda owner, gang: owner.name in gang.parents, stops_growth=False),
+    Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=False),
 }
 
 
