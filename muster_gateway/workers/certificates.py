@@ -81,6 +81,8 @@ def credentials(certificate: tls.Tls) -> grpc.ServerCredentials:
         pair, authority = (content[1], content[0]), content[2] if len(content) > 2 else None
         return grpc.ssl_server_certificate_configuration([pair], authority)
 
+    last = read()
+
     def fetch() -> grpc.ServerCertificateConfiguration | None:
         """Return what is new; None keeps what is used."""
         nonlocal last
@@ -93,6 +95,5 @@ def credentials(certificate: tls.Tls) -> grpc.ServerCredentials:
         last = content
         return configuration(content)
 
-    last = read()
     needs_client = certificate.client_ca is not None
     return grpc.dynamic_ssl_server_credentials(configuration(last), fetch, needs_client)  # type: ignore[arg-type]
