@@ -1,12 +1,17 @@
 """Classes of release 0.1.0 whose many parameters became values: they take what they took. Constants that nothing here reads."""
 
+import errno
+import os
 import re
+from pathlib import Path
 from typing import Any
 
+from dra_driver import driver_roots
 from dra_driver.containers import host_files
 from dra_driver.health import watcher
 from dra_driver.kubelet import instances
 from dra_driver.metrics import scrape
+from dra_driver.probe import roots
 
 MEMORY_MIB = 64
 """Size of /dev/shm in containers that share a GPU through MPS, for all GPUs."""
@@ -64,3 +69,19 @@ class Scrape(scrape.Scraper):
 def makes_compatible(files: host_files.HostFiles) -> bool:
     """Return whether the toolkit on the host has the hook for images with a newer CUDA than the GPU driver's."""
     return host_files.COMPATIBILITY_HOOK in files.known_hooks()
+
+
+def inside(self: roots.Root, path: Path) -> Path:
+    """Return what a link leads to, as the host sees it: an absolute one begins at the root.
+
+    Raises
+    ------
+    OSError
+        The links lead to each other.
+    """
+    for _ in range(driver_roots.MAX_LINKS):
+        if not path.is_symlink():
+            return path
+        target = os.readlink(path)
+        path = self.at(target) if target.startswith("/") else path.parent / target
+    raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
