@@ -8,7 +8,6 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.workloads import observed_gangs
-from scheduler.workloads.groups import task_minimums
 from scheduler.workloads.operators import coscheduling, ray
 from scheduler.workloads.operators.yunikorn import TASK_GROUP, TASK_GROUPS
 from tests.scenarios.operators.batch_groups import (
@@ -164,7 +163,7 @@ def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whol
     async def play(town: towns.Town) -> None:
         town.create(STORAGE[SIGS], {"metadata": {"name": "g"}, "spec": {"minMember": 3}})
         with monkeypatch.context() as earlier:
-            earlier.setattr(task_minimums, "_ray_hosts", lambda _: {})
+            earlier.setattr(ray, "_ray_hosts", lambda _: {})
             for names in (("h", "b0", "b1"), (f"{half}0", f"{half}1")):
                 for name in names:
                     make(town, name, of_ray(SIGS, name))
