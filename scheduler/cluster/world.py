@@ -394,7 +394,7 @@ class World:
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
-        spread = after.wished_spreads if after is not None and after.claims else ()
+        spread = after.soft_spreads if after is not None and after.claims else ()
         self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
         for term in new:  # the gangs that it selects do not follow it yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
@@ -568,7 +568,7 @@ class World:
         """Return a pod that exists by its UID."""
         return self.pod(self.by_uid[uid]) if uid in self.by_uid else None
 
-    def awaited_templates(self, pod: pods.Pod) -> list[str]:
+    def missing_templates(self, pod: pods.Pod) -> list[str]:
         """Return the templates of a pod's claims that the leader has still to make."""
         ours = (ref.template for ref in pod.claims if names.CLAIM_TEMPLATE.fullmatch(ref.template))
         return [template for template in ours if (pod.namespace, template) not in self.store["templates"]]
@@ -622,14 +622,14 @@ def _memoized(answers: dict[Hashable, Any], question: Hashable, find: Callable[[
 
 
 def _has_terms(pod: pods.Pod) -> bool:
-    return bool(pod.affinity or pod.wishes or pod.wishes_apart or pod.wished_spreads)
+    return bool(pod.affinity or pod.wishes or pod.prefers_apart or pod.soft_spreads)
 
 
 def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[pod_spreading.AffinityTerm]]:
     """Return the terms of a pod that count for others: its required anti-affinity, and its wishes."""
     if pod is None or pod.finished:
         return set(), set()
-    return {term for term in pod.affinity if term.apart}, {term for _, term in (*pod.wishes, *pod.wishes_apart)}
+    return {term for term in pod.affinity if term.apart}, {term for _, term in (*pod.wishes, *pod.prefers_apart)}
 
 
 def _by_uid(change: mirror.Change) -> dict[str, Any]:

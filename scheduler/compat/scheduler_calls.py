@@ -23,6 +23,17 @@ CHECK_AGAIN_S = (check_controller.PAUSES.first_s, check_controller.PAUSES.longes
 EVENT_AGAIN_S = event_recorder.PAUSES.first_s
 EVICTION_AGAIN_S = (evictors.PAUSES.first_s, evictors.PAUSES.longest_s)
 FIRST_WAIT_S, LONGEST_WAIT_S = fenced_client.PAUSES.first_s, fenced_client.PAUSES.longest_s
+GANG_PREFIXES = (
+    "jobset-",
+    "job-",
+    "lws-",
+    "podgroup-",
+    "sigs-podgroup-",
+    "kueue-podgroup-",
+    "gang-",
+    "pod-",
+    "workload-",
+)
 POD_SLOTS = reasons.Reason.PODS
 
 

@@ -247,7 +247,9 @@ class _Reader:
                 return True
             if any(LATER_LABELS.fullmatch(label.key) for label in meant.labels):
                 return True
-        return pod.drawn and any(inter_pod_affinity.beside(pod, other, self.known) for other in self.manifest.labelled)
+        return pod.has_required_affinity and any(
+            inter_pod_affinity.beside(pod, other, self.known) for other in self.manifest.labelled
+        )
 
     def _with_volumes(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod whose claims of the manifest are like those that are made from a pod."""

@@ -574,7 +574,7 @@ class Machine(machine_state.MachineState):
 
     def _moves(self, gang: gangs.Gang, kept: Kept) -> bool:
         """Return whether a gang that lacks pods is to start anew in another place. One without pods loses nothing by that."""
-        return not (kept and (gang.anchored or gang.waits_in_place)) and self._fits_elsewhere(gang, kept)
+        return not (kept and (gang.restart_is_futile or gang.waits_in_place)) and self._fits_elsewhere(gang, kept)
 
     def _fill_beside(
         self, before: placements.Placement, event: events.GangChanged, kept: Kept

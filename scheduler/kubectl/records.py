@@ -11,9 +11,6 @@ NOTE = (
     "from GangPlacements and Events: what waits without one, and who would have to make room, only the scheduler knows"
 )
 
-KINDS = ("jobset-", "job-", "lws-", "podgroup-", "sigs-podgroup-", "kueue-podgroup-", "gang-", "pod-", "workload-")
-"""What names of GangPlacements begin with."""
-
 EVENTS = 50
 """The newest Events of a gang that are shown."""
 
@@ -187,7 +184,8 @@ def _owner(item: JsonObject) -> str:
 
 def _called(name: str) -> list[str]:
     """Return what a gang's owner may be called, by the gang's own name: without the kind before it."""
-    return [name.removeprefix(kind) for kind in KINDS if name.startswith(kind)]
+    rest = name.partition("-")[2]
+    return [rest, rest.removeprefix("podgroup-")]  # a prefix is one word, or a project's name and this one
 
 
 def _subjects(item: JsonObject) -> list[str]:

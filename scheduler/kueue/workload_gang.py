@@ -135,7 +135,7 @@ def _gang(
         raise NoGang(unmarked) if asked.admitted else outlines.NotYet(unmarked)
     if identity is not None and identity.kind == well_known.KUEUE_POD_GROUP:
         members = list(view.known.gangs.members(identity.key))
-        asked = _with_common_volumes(_with_wishes(_without_old_pins(asked, members), members), members, view)
+        asked = _with_common_volumes(_with_preferences(_without_old_pins(asked, members), members), members, view)
     podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
     if not podsets:
         raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
@@ -320,7 +320,7 @@ def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
     return replace(asked, podsets=tuple(replace(podset, template=free(podset.template)) for podset in asked.podsets))
 
 
-def _with_wishes(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
+def _with_preferences(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
     """Return a pod group's Workload with what its pods ask of their gang: Kueue copies only their specs."""
     living_last = sorted(members, key=lambda pod: not (pod.gone or pod.deleting))
     notes = {pod.annotations.get(POD_SET): pod.annotations for pod in living_last}

@@ -115,7 +115,7 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
     before = ctx.registry.gangs.get(workload.identity.key)
     if before is None:
         return False
-    new_owner = before.has_namesake(workload)
+    new_owner = before.has_recreated_owner(workload)
     if new_owner and not before.runs_in(workload):
         yield from gang_ends.end(ctx, before, now)  # the new work has to wait for its turn
         return False

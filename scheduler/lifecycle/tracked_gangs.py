@@ -314,7 +314,7 @@ class TrackedGang:
         if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
             self.reopen()
 
-    def has_namesake(self, workload: observed_gangs.ObservedGang) -> bool:
+    def has_recreated_owner(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether an owner was deleted and made again since it was last seen.
 
         A gang that waits has none while it keeps a pod, while Kueue has asked for it, or after an eviction: its operator may

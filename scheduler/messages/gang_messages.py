@@ -369,7 +369,7 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
     return f"{pause}if no more pods come, look for Events {events} in the namespace"
 
 
-def vain_successors(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:
+def futile_replacements(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:
     """Say which nodes of lost pods are `closed` and why, and which pods have `failed` without a node; "" for neither."""
     said = []
     if closed:

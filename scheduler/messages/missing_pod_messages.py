@@ -139,7 +139,7 @@ def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:
     everyone = ctx.all_stages(gang)
     failed = [pod for pod in everyone if pod.phase == "Failed" and not (pod.node or pod.released or pod.deleting)]
     assigned = kueue_domains.levels_of(gang.last_pod, ctx.objects)
-    return gang_messages.vain_successors(closed, failed, by_kueue=HOSTNAME in assigned)
+    return gang_messages.futile_replacements(closed, failed, by_kueue=HOSTNAME in assigned)
 
 
 def _nodeless(ctx: Context, gang: TrackedGang) -> set[str]:

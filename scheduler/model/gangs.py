@@ -257,8 +257,8 @@ class Gang:
         Other gangs beside which it may not be.
     waits_in_place : bool
         It is not evicted now because it has lost pods: it has a grace period, or its controller decides whether it starts anew.
-    anchored : bool
-        A start anew would not give it the pods that it lacks, whatever its requests say: those of running pods leave out
+    restart_is_futile : bool
+        A restart would not place the missing pods, whatever its requests say: those of running pods leave out
         their volumes and the anti-affinity of others.
     stateful : bool
         Each pod finds the volumes of the one that had its rank, which may tie it to that one's domain.
@@ -326,7 +326,7 @@ class Gang:
     guaranteed: bool = False
     waits_in_place: bool = False
     protected_pods: int = 0
-    anchored: bool = False
+    restart_is_futile: bool = False
     stateful: bool = field(default=False, compare=False)
     separate_gpus: bool = False
     parents: tuple[str, ...] = ()

@@ -84,18 +84,18 @@ def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
 
 def own_preferences(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
     """Return the preferred terms of a pod that the machine does not follow: it spreads pods only over levels."""
-    return (*pod.wishes, *(each for each in pod.wishes_apart if not known.live.is_level(each[1].topology)))
+    return (*pod.wishes, *(each for each in pod.prefers_apart if not known.live.is_level(each[1].topology)))
 
 
 def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
     """Return the soft spreads that the machine does not follow: over other labels, or those that count only others."""
-    spreads = pod.wished_spreads
+    spreads = pod.soft_spreads
     return tuple(term for term in spreads if not (known.live.is_level(term.topology) and selected(term, pod, known)))
 
 
 def _preferences_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
     """Return the preferred terms that select a pod; one that it shares with its like is followed as its own."""
-    return known.wishing.about(pod, known.namespace_labels(pod)) - {term for _, term in pod.wishes_apart}
+    return known.wishing.about(pod, known.namespace_labels(pod)) - {term for _, term in pod.prefers_apart}
 
 
 def _scores(
@@ -107,7 +107,7 @@ def _scores(
         pairs += ((SPREAD_WEIGHT, term, other) for other in _selected_pods((term,), gang, known) if not other.deleting)
     for term in of_others:
         for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
-            pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.wishes_apart) if its == term)
+            pairs += ((weight, term, other) for weight, its in (*other.wishes, *other.prefers_apart) if its == term)
     scores: dict[str, Counter[str]] = defaultdict(Counter)
     for weight, term, other in pairs:
         if (value := label_value(term.topology, known.node_of(other), known)) is not None:
@@ -174,7 +174,7 @@ def has_targets(pod: pods.Pod, known: world.World) -> bool:
 
 def targets(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the placed pods of other gangs beside which a pod may run."""
-    return _selected_pods(_required_affinity(pod), known.gang_of(pod), known) if pod.drawn else []
+    return _selected_pods(_required_affinity(pod), known.gang_of(pod), known) if pod.has_required_affinity else []
 
 
 def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
@@ -186,7 +186,7 @@ def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
 
 def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
     """Return a pod with only the nodes that its affinity leaves it; evictions open no others."""
-    if not pod.drawn:
+    if not pod.has_required_affinity:
         return pod
     known.follow_terms(pod)
     return replace(pod, nodes=framework.requiring(pod.nodes, _near(pod, known)))
@@ -213,7 +213,7 @@ def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
             why = f"the {rule} keeps it from the pods of any other {unit}"
             why = why if rule else f"its podAntiAffinity to pods with {_labels(term)}"
             yield _apart(term.topology, there, why, Source.EXCLUSIVE_PLACEMENT if rule else Source.POD_ANTI_AFFINITY)
-    if pod.drawn:
+    if pod.has_required_affinity:
         yield from _near(pod, known)
 
 

@@ -148,7 +148,7 @@ def _other_pods(
     """
     tree, rows = compiled.topology.tree, compiled.topology.row
     level = tree.level_index(assigned_domains.level_of(soft.level, compiled.spellings))
-    terms = pod.wished_spreads if soft.skew else (term for _, term in pod.wishes_apart)
+    terms = pod.soft_spreads if soft.skew else (term for _, term in pod.prefers_apart)
     term = next(term for term in terms if (term.topology, pod_spreading.group(term.pods)) == (soft.level, soft.group))
     term = replace(term, apart=not soft.skew)
     if level is None:

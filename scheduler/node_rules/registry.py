@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from scheduler.cluster import world
-from scheduler.model import names, requests
+from scheduler.model import names, node_admission, requests
 from scheduler.node_rules import (
     assigned_domains,
     device_ownership,
@@ -26,7 +26,7 @@ from scheduler.node_rules import (
     volume_binding,
 )
 from scheduler.objects import pods
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import observed_gangs, outlines
 
 RULES: tuple[framework.NodeRule, ...] = (
     volume_binding.VolumeBinding(),
@@ -66,7 +66,17 @@ def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
             nodes = rule.amend(pod, nodes, known)
             if more := tuple(rule.filter(pod, context)):
                 nodes = framework.requiring(nodes, more)
+                _need_labels(pod, more, known)
     return with_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), known)
+
+
+def _need_labels(pod: pods.Pod, required: tuple[node_admission.Requirement, ...], known: world.World) -> None:
+    """Hold a pod for one turn if a rule names a node label that the fleet lacks: it has only those that were asked for."""
+    gang = known.gang_of(pod)  # a template has none, and its caller asks for the labels
+    if gang is not None and known.look_for(node_admission.Admission(required)):
+        known.gangs.mark(gang.key)
+        known.wake.set()
+        raise outlines.NotYet("the labels of the nodes")
 
 
 def with_resources(pod: pods.Pod, known: world.World) -> pods.Pod:

@@ -64,7 +64,7 @@ def shared_rules(metadata: JsonObject, spec: JsonObject, pinned: bool = True) ->
         for term in terms(metadata, spec)
         if term.apart and namespace in term.pods.namespaces and _holds(term.pods.labels, labels)
     }
-    for term in _wished_apart(metadata, spec):
+    for term in _preferred_anti_affinity(metadata, spec):
         rules.add(gangs.Balance(term.topology, group(term.pods), most=1, soft=True))
     for rule, selector in _spreads(metadata, spec, "ScheduleAnyway"):
         rules.add(gangs.Balance(rule["topologyKey"], group(selector), skew=int(rule.get("maxSkew") or 1), soft=True))
@@ -145,7 +145,7 @@ def group(selector: PodSelector) -> str:
     return f"{labels} in {','.join(selector.namespaces)}"
 
 
-def _wished_apart(metadata: JsonObject, spec: JsonObject) -> Iterator[AffinityTerm]:
+def _preferred_anti_affinity(metadata: JsonObject, spec: JsonObject) -> Iterator[AffinityTerm]:
     """Yield the preferred anti-affinity of a pod to its like."""
     return (term for _, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
 
@@ -157,12 +157,12 @@ def wishes(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityT
     )
 
 
-def wishes_apart(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
+def prefers_apart(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
     """Return the preferred anti-affinity of a pod to its like with its weights, which `shared_rules` has too."""
     return tuple((weight, term) for weight, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
 
 
-def wished_spreads(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
+def soft_spreads(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
     """Return which pods each topology spread of a pod counts that does not bind."""
     spreads = (each for itself in (True, False) for each in _spreads(metadata, spec, "ScheduleAnyway", itself))
     return tuple(AffinityTerm(rule["topologyKey"], selector, apart=True) for rule, selector in spreads)

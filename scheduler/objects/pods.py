@@ -165,9 +165,9 @@ class Pod:
         Whether it is being deleted and has finalizers other than that of a deletion in the foreground.
     wishes : tuple of (int, AffinityTerm)
         Its preferred affinity to other pods with the weights, without what `shared_rules` has.
-    wishes_apart : tuple of (int, AffinityTerm)
+    prefers_apart : tuple of (int, AffinityTerm)
         Its preferred anti-affinity to its like in that form: for labels that are no level, and for pods without that wish.
-    wished_spreads : tuple of AffinityTerm
+    soft_spreads : tuple of AffinityTerm
         Its topology spreads that do not bind, for labels that are no level.
     awaits_dependents : bool
         Whether it is being deleted in the foreground, as a LeaderWorkerSet deletes the leader of a group that restarts.
@@ -223,8 +223,8 @@ class Pod:
     stalled: str = ""
     retained: bool = False
     wishes: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
-    wishes_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
-    wished_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
+    prefers_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
+    soft_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
     awaits_dependents: bool = False
     has_label_keys: bool = False
 
@@ -241,7 +241,7 @@ class Pod:
         return (*(volume.claim for volume in self.volumes), *(name for name, _ in self.disks))
 
     @property
-    def drawn(self) -> bool:
+    def has_required_affinity(self) -> bool:
         """Return whether it has a required affinity to other pods."""
         return any(not term.apart for term in self.affinity)
 
@@ -431,8 +431,8 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "spread": pod_spreading.spread_terms(metadata, spec),
         "affinity": pod_spreading.terms(metadata, spec),
         "wishes": pod_spreading.wishes(metadata, spec),
-        "wishes_apart": pod_spreading.wishes_apart(metadata, spec),
-        "wished_spreads": pod_spreading.wished_spreads(metadata, spec),
+        "prefers_apart": pod_spreading.prefers_apart(metadata, spec),
+        "soft_spreads": pod_spreading.soft_spreads(metadata, spec),
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
         "nodes": _nodes(metadata, spec, planned),
     }

@@ -155,18 +155,22 @@ def decode(line: bytes, load: LoadFleet) -> tuple[int, float, events.Event]:
         changed = msgspec.json.decode(event, type=dict[str, Scored])
         return number, now, events.TopologyChanged(compiled(changed["scoring"], load))
     decoded: events.Event = msgspec.json.decode(event, type=KINDS[kind])
-    return number, now, _with_parents(decoded, event)
+    return number, now, _upgraded(decoded, event)
 
 
-def _with_parents(event: events.Event, written: msgspec.Raw) -> events.Event:
-    """Add `Gang.parents` to an event of format 2, where the name of a follower began with its leader's and a dot."""
+def _upgraded(event: events.Event, written: msgspec.Raw) -> events.Event:
+    """Give the gang in an event of format 2 today's fields.
+
+    There, `restart_is_futile` was ``anchored``, and the name of a follower began with its leader's and a dot.
+    """
     if not isinstance(event, events.GangSubmitted | events.GangChanged | events.GangHidden | events.Adopted):
         return event
-    parts = event.gang.name.split(".")
-    if len(parts) == 1 or "parents" in msgspec.json.decode(written)["gang"]:
+    fields = msgspec.json.decode(written)["gang"]
+    if "parents" in fields:
         return event
+    parts = event.gang.name.split(".")
     parents = tuple(".".join(parts[:end]) for end in range(len(parts) - 1, 0, -1))
-    return replace(event, gang=replace(event.gang, parents=parents))
+    return replace(event, gang=replace(event.gang, parents=parents, restart_is_futile=fields.get("anchored", False)))
 
 
 def digest(machine: decision_machine.Machine) -> str:

@@ -380,7 +380,7 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
         except outlines.NotYet as missing:
             unread = unread or str(missing)
     if len(set(asked.values())) > 1:
-        asked = _alike(_in_same_words(_with_same_wishes(asked, chosen)), chosen)
+        asked = _alike(_in_same_words(_with_same_preferences(asked, chosen)), chosen)
     if len(set(asked.values())) < 2:
         yield Role(part.role, len(part.slots), part, chosen, next(iter(asked.values()), None), unread, numbers, spare)
         return
@@ -395,19 +395,19 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
         start += count
 
 
-def _with_same_wishes(
+def _with_same_preferences(
     asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]
 ) -> dict[int, requests.PodRequest]:
     """Give pods that have a place the wishes of those that wait: a wish must not part a role, whose topology binds."""
     wishing = (request for position, request in asked.items() if request.nodes.preferred and not chosen[position].place)
-    waiting = {_without_wishes(request): request for request in wishing}
+    waiting = {_without_preferences(request): request for request in wishing}
     return {
-        position: waiting.get(_without_wishes(request), request) if waiting and chosen[position].place else request
+        position: waiting.get(_without_preferences(request), request) if waiting and chosen[position].place else request
         for position, request in asked.items()
     }
 
 
-def _without_wishes(asked: requests.PodRequest) -> requests.PodRequest:
+def _without_preferences(asked: requests.PodRequest) -> requests.PodRequest:
     return asked.with_nodes(lambda nodes: replace(nodes, preferred=()))
 
 
@@ -521,7 +521,7 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
     except outlines.NotYet as missing:
         yield _unknown(part, staying, first, str(missing))
         return
-    asked = _with_same_wishes(asked, {position: seat.pod for position, seat in enumerate(staying)})
+    asked = _with_same_preferences(asked, {position: seat.pod for position, seat in enumerate(staying)})
     for seat, request in zip(staying, asked.values(), strict=True):
         kinds.setdefault((seat.pod.annotations.get(names.ROLE, ""), request, _task(seat)), []).append(seat)
     called = _called(kinds, part.where)

@@ -234,3 +234,11 @@ def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_th
     assert isinstance(effect, effects.Reject) and "with the pods that follow its leaders" in refusal_messages.summary(
         effect.rejection
     )
+
+
+def test_an_old_log_says_by_another_name_that_a_restart_is_futile() -> None:
+    line = json.loads(lines.encode(1, 0.0, events.GangChanged(gang("a", 1)), "", (), core()))
+    fields = line["event"]["gang"]
+    del fields["parents"], fields["restart_is_futile"]
+    _, _, event = lines.decode(json.dumps(line | {"event": {"gang": fields | {"anchored": True}}}).encode(), bytes)
+    assert event.gang.restart_is_futile

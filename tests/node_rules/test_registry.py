@@ -72,3 +72,23 @@ async def test_the_templates_of_a_workload_say_which_pool_it_serves(home: live.C
     await fake_kueue.state(home, "ring", "Ready")
     [holding] = fake_kueue.shell(home).machine.held
     assert holding.gang.replica.pool == "InferenceService default/chat"
+
+
+class Uncertified(framework.NodeRule):
+    """Names a node label that no pod names."""
+
+    def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
+        return True
+
+    def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
+        yield node_admission.Requirement("example.com/uncertified", "DoesNotExist", passing="it is not certified")
+
+
+async def test_a_rule_may_name_any_node_label(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "RULES", (Uncertified(), *registry.RULES))
+    *others, certified = await nodes(home)
+    for node in others:
+        await home.api.patch(f"/api/v1/nodes/{node}", {"metadata": {"labels": {"example.com/uncertified": "true"}}})
+    await home.start()
+    await home.create(live.pod("w-0", claim="one"))
+    assert await home.bound("w-0") == {"w-0": certified}

@@ -59,8 +59,8 @@ class PodTerms(Mapping[Term, set[mirror.Key]]):
 
 def of(pod: pods.Pod) -> set[Term]:
     """Return all terms of a pod: of affinity and spread, required and preferred."""
-    paired = (*pod.wishes, *pod.wishes_apart, *pod.spreads_of_others)
-    return {*pod.affinity, *pod.spread, *pod.wished_spreads, *(term for _, term in paired)}
+    paired = (*pod.wishes, *pod.prefers_apart, *pod.spreads_of_others)
+    return {*pod.affinity, *pod.spread, *pod.soft_spreads, *(term for _, term in paired)}
 
 
 def _marks(term: Term) -> set[Mark]:

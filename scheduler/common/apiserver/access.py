@@ -306,8 +306,10 @@ class _Named:
         if (version := asked.get("apiVersion")) not in credentials.VERSIONS:
             raise self.error("exec.apiVersion", f"{version!r}; one of {', '.join(credentials.VERSIONS)}")
         try:
+            env = [each | {"value": ""} if dict(each).get("value") is None else each for each in asked.get("env") or ()]
+            asked = asked | {"env": env}  # an empty value is empty text in kubectl, and an error in the library
             plugin = _library().ExecProvider(_library().ConfigNode("exec", asked), None)
-        except (_library().ConfigException, TypeError) as error:
+        except (_library().ConfigException, TypeError, ValueError) as error:
             raise self.error("exec", "args must be a list of texts, and env a list of names with values") from error
         command, *args = map(str, plugin.args)
         argv = [str(self.path(command)) if "/" in command else command, *args]

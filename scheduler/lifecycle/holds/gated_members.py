@@ -93,7 +93,7 @@ def _can_wait(workload: ObservedGang) -> bool:
 
 def _needs_them_first(workload: ObservedGang) -> bool:
     """Return whether the places of pods with devices may follow from those of the others."""
-    return any(member.pod.drawn for member in workload.members)
+    return any(member.pod.has_required_affinity for member in workload.members)
 
 
 def _is_forming(

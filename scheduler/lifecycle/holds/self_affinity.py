@@ -59,7 +59,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not (machine.lacks_pods(gang.key) or gang.key in machine.queue.waiting):
         return
     tying = _tying(ctx, gang, asked)
-    if not tying or (asked.anchored and gang in tying):
+    if not tying or (asked.restart_is_futile and gang in tying):
         return
     yield WakeAt(gang, now + patience.RENEW_S)  # room may appear elsewhere
     refusal = diagnoses.why(machine, gang.key) if gang.key in machine.queue.waiting else None
@@ -74,7 +74,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGang]:
     """Return who ties the new pods of a gang: itself or its followers. Nobody does unless all of these can move."""
     known, members = ctx.known, (member.pod for member in gang.workload.members)
-    new = [pod for pod in members if pod.drawn and not (pod.place or pod.gone or pod.evicted)]
+    new = [pod for pod in members if pod.has_required_affinity and not (pod.place or pod.gone or pod.evicted)]
     if not new or any(inter_pod_affinity.has_targets(pod, known) for pod in new):
         return []
 
@@ -124,7 +124,7 @@ def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedG
     if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return None
     pod = workload.members[0].pod
-    if not pod.drawn or known.node_of(pod) or inter_pod_affinity.has_targets(pod, known):
+    if not pod.has_required_affinity or known.node_of(pod) or inter_pod_affinity.has_targets(pod, known):
         return None
     left_s = ctx.seconds_until(pod.created, patience.NODE_S)
     if left_s <= 0 or not inter_pod_affinity.beside(pod, pod, known):
@@ -154,17 +154,23 @@ def is_beside_volumes(workload: ObservedGang) -> bool:
 def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
     """Yield the pods with volumes that would have to follow a pod: those that wait, and those that StatefulSets will make."""
     known = ctx.known
-    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn and other.volumes)
+    waiting = (
+        other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity and other.volumes
+    )
     last = (gang.last_pod for gang in ctx.registry.gangs.values() if gang.lone)
     others = itertools.chain(
         (other for other in waiting if not other.deleting and set(other.gates) <= {names.GATE}),
-        (other for other in last if other and other.drawn and other.volumes and _is_remade(other, known)),
+        (
+            other
+            for other in last
+            if other and other.has_required_affinity and other.volumes and _is_recreated(other, known)
+        ),
         _unmade(pod, known) if pod.volumes else (),
     )
     return (other for other in others if other.key != pod.key and inter_pod_affinity.beside(other, pod, known))
 
 
-def _is_remade(pod: pods.Pod, known: world.World) -> bool:
+def _is_recreated(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod is gone or has lost its node, and its StatefulSet wants the next one."""
     there = known.pod((pod.namespace, pod.name))
     wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, known))
@@ -180,7 +186,11 @@ def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
 def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
     """Return the ties and the peers of a pod that is the first with an affinity to its kind."""
     known, tree = ctx.known, ctx.compiled.topology.tree
-    if not pod.drawn or not inter_pod_affinity.beside(pod, pod, known) or inter_pod_affinity.has_targets(pod, known):
+    if (
+        not pod.has_required_affinity
+        or not inter_pod_affinity.beside(pod, pod, known)
+        or inter_pod_affinity.has_targets(pod, known)
+    ):
         return None
     asked = (
         assigned_domains.level_of(term.topology, ctx.compiled.spellings) for term in pod.affinity if not term.apart
@@ -188,7 +198,7 @@ def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.
     depths = {level: depth for level in asked if (depth := tree.level_index(level)) is not None}
     if not depths:
         return None
-    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.drawn)
+    waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity)
     peers = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
     return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(peers, _unmade(pod, known))
 

@@ -128,7 +128,7 @@ def hold_in_place_if_restart_is_futile(
     anew = _made_anew(workload, asked, ctx.known)
     if anew is None or ctx.machine.fits_without(inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
         return None
-    return Verdict(replace(workload, gang=replace(asked, anchored=True)))
+    return Verdict(replace(workload, gang=replace(asked, restart_is_futile=True)))
 
 
 def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> list[str]:

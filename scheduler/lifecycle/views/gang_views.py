@@ -266,7 +266,7 @@ class GangView:
         ownership.check_claims(pod, self.known)
         expected = not pod.node or node_name.is_fixed(pod, self.known)
         if expected and any(self.known.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
-            if awaited := self.known.awaited_templates(pod):
+            if awaited := self.known.missing_templates(pod):
                 why = self.known.unmade.get((pod.namespace, awaited[0]))
                 refused = f", which Muster can't make: {why}" if why else ""
                 raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")

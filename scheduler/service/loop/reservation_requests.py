@@ -302,11 +302,11 @@ def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspe
         return f"its pods have still to be made{why}"
     if living and all(gate == names.GATE for pod in living for gate in pod.gates):
         return "some of its pods or their claims have still to be made"
-    awaited = _awaited_checks(workload)
+    awaited = _pending_checks(workload)
     return f"its pods have still to be started by Kueue{awaited and f': the Workload {awaited}'}"
 
 
-def _awaited_checks(workload: kueue.Workload | None) -> str:
+def _pending_checks(workload: kueue.Workload | None) -> str:
     """Say for which checks a Workload with quota waits; "" while none is ready, since Muster's answer is on its way."""
     if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
         return ""

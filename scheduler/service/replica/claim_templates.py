@@ -62,7 +62,7 @@ async def _supply_named(api: client.Client, known: world.World) -> None:
     named: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
     def look(pod: pods.Pod) -> None:
-        for template in known.awaited_templates(pod):
+        for template in known.missing_templates(pod):
             named.put_nowait((pod.namespace, template))
 
     def changed(change: mirror.Change) -> None:

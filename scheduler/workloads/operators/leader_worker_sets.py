@@ -265,7 +265,9 @@ def _group(template: JsonObject, where: str, members: Sequence[pods.Pod], revisi
         seated = tuple(seat for seat in seated if seat.pod.labels.get(REVISION) == revision)
         size = _size(leader, [seat.pod for seat in seated if seat.index], size)
         template = _as_of(revision, template, revisions)
-    return _Group(template, where, size, tuple(replace(seat, pod=_undrawn(seat.pod, leader)) for seat in seated))
+    return _Group(
+        template, where, size, tuple(replace(seat, pod=_without_leader_affinity(seat.pod, leader)) for seat in seated)
+    )
 
 
 def _as_of(revision: str | None, template: JsonObject, revisions: Sequence[JsonObject]) -> JsonObject:
@@ -311,7 +313,7 @@ def of_subgroup(term: pod_spreading.AffinityTerm) -> bool:
     return any(label.key == SUBGROUP_KEY for label in term.pods.labels)
 
 
-def _undrawn(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod:
+def _without_leader_affinity(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod:
     """Return a pod of a subgroup without its affinity to the others, unless kube-scheduler has placed its leader.
 
     Its segment takes a replacement to them. With the affinity it would ask for other nodes than they do, and be in none.
@@ -371,7 +373,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
         filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
     )
     beside, node = _beside_leader(group, level), ranks.node_of_leader(group.seated, 0)
-    followers = gangs.Followers(required or _drawn_to_leader(group) or CLUSTER, group.size - 1)
+    followers = gangs.Followers(required or _leader_affinity_label(group) or CLUSTER, group.size - 1)
     # The leader can't be moved to a domain that holds its subgroup.
     if beside and (not required or group.template.get("leaderTemplate")):
         followers = gangs.Followers(level, beside)
@@ -390,7 +392,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
     )
 
 
-def _drawn_to_leader(group: _Group) -> str:
+def _leader_affinity_label(group: _Group) -> str:
     """Return the node label of which the workers' affinity wants the value of their own leader; "" for none."""
     template = group.template.get("workerTemplate") or {}
     for leader in (seat.pod for seat in group.seated if seat.index == 0):

@@ -179,10 +179,11 @@ def plugin(path: Path, status: Entry, version: str = credentials.VERSIONS[0], co
     """Write a program that counts its runs and prints a credential; return the user that names it."""
     said = json.dumps({"apiVersion": version, "kind": "ExecCredential", "status": status})
     path.with_suffix(".said").write_text(said)
-    text = f"#!/bin/sh\necho $KUBERNETES_EXEC_INFO $1 $COLOUR >> {path}.runs\ncat {path}.said\nexit {code}\n"
+    text = f"#!/bin/sh\necho $KUBERNETES_EXEC_INFO $1 $COLOUR$SHADE >> {path}.runs\ncat {path}.said\nexit {code}\n"
     path.write_text(text)
     path.chmod(path.stat().st_mode | stat.S_IXUSR)
     asked = {"command": f"./{path.name}", "args": ["a"], "env": [{"name": "COLOUR", "value": "red"}]}
+    asked["env"].append({"name": "SHADE", "value": None})
     return {"exec": asked | {"apiVersion": credentials.VERSIONS[0]}}
 
 
