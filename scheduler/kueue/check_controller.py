@@ -53,9 +53,9 @@ class Controller:
         served: Mapping[str, str],
         planner: Planner,
         workloads: admission_check.CheckedWorkloads | None = None,
-        clock: Callable[[], float] = time.time,
+        clock: Callable[[], float] | None = None,
     ) -> None:
-        self.api, self.served, self.planner, self.clock = api, served, planner, clock
+        self.api, self.served, self.planner, self.clock = api, served, planner, clock or time.time
         self.workloads = workloads or admission_check.CheckedWorkloads()
         self._writes: dict[str, admission_check.Write] = {}
         self._failures: dict[str, int] = {}

@@ -1,6 +1,5 @@
 """Makes, runs, binds and deletes the pods of a `live.Cluster`."""
 
-import uuid
 from typing import Any
 
 from scheduler.common.apiserver import paths
@@ -101,7 +100,7 @@ def bare(name: str, gated: bool = True, **resources: str) -> dict[str, Any]:
 
 async def settled(home: live.Cluster) -> None:
     """Wait until the scheduler has looked at everything that came before."""
-    name = f"settled-{uuid.uuid4().hex[:8]}"
+    name = f"settled-{sum(other.startswith('settled-') for other in await home.pods())}"
     await home.create(live.pod(name, claim="one"))
     await home.bound(name)
 
