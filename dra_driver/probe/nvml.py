@@ -35,6 +35,7 @@ T = TypeVar("T")
 
 log = structlog.get_logger()
 
+ALL_LINKS, FIELDS, LOST = readings.ALL_LINKS, readings.FIELDS, calls.LOST
 
 UNCOUNTED_S = 60.0
 """How long a GPU is not taken for lost while the library counts none at all."""
@@ -184,7 +185,7 @@ class NvmlProbe:
                 why = {"reading": answers.unusable} if answers.unusable else {}
                 return replace(reading, failing=answers.failing | why, reset_required=answers.reset_required)
             except pynvml.NVMLError as error:
-                if error.value in calls.LOST:
+                if error.value in LOST:
                     return probes.Reading(gpu_uuid, lost=True)
                 if isinstance(calls.hardware_error(gpu_uuid, "reading", error), probes.SessionEnded):
                     raise

@@ -67,3 +67,9 @@ def has_partitions(words: str) -> bool:
     (True, False)
     """
     return any((match := PART.match(part)) and re.fullmatch(PARTITION, match[1] or "") for part in parts(words))
+
+
+def nodes(words: str) -> int:
+    """Return the nodes in a list of resources, 0 if it does not say."""
+    match = re.search(r"(?:^|,)node=(\d+)", words)
+    return int(match[1]) if match else 0

@@ -14,10 +14,10 @@ import click
 import numpy as np
 
 from scheduler import policies
-from scheduler.compat import start_forecasts
 from simulator import scenario
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
+from simulator.planning import start_forecasts
 from tests.bench import figure, inputs
 from tests.bench.queues import waits
 

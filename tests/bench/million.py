@@ -11,12 +11,11 @@ import time
 import numpy as np
 
 from scheduler import policies
-from scheduler.compat import simulator_calls
 from scheduler.placement import scorings
 from scheduler.snapshot import topologies
 from simulator import compiled, outcomes, scenario
 from simulator.fleet import fleets
-from simulator.trace import jobs, synthetic
+from simulator.trace import jobs, samples, synthetic
 from tests.bench import figure
 
 JOBS = 1_000_000
@@ -50,7 +49,7 @@ def peak_gib() -> tuple[float, str]:
 
 def draw(jobs: int) -> jobs.Trace:
     """Draw the workload."""
-    return synthetic.generate(simulator_calls.benchmark(jobs), np.random.default_rng(42))
+    return synthetic.generate(samples.benchmark(jobs), np.random.default_rng(42))
 
 
 def replay(trace: jobs.Trace, fleet: topologies.Topology) -> outcomes.Outcome:

@@ -11,12 +11,12 @@ from typing import Any
 from hypothesis import HealthCheck, settings, strategies
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from scheduler.compat import oracle
 from scheduler.gang import decision_machine, effects, events, queue_config, queues
 from scheduler.model import gangs, nodes, reasons, requests
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import engine, placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots, topologies
+from simulator import oracle
 from tests.gang import ledger
 from tests.placement import fleets
 

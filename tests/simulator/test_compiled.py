@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 
 from scheduler import policies
-from scheduler.compat import simulator_calls
 from scheduler.gang import queue_config
 from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
@@ -21,7 +20,7 @@ from simulator import compiled, faults, kernel, replay
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.packing_study import inflation
-from simulator.trace import synthetic
+from simulator.trace import samples, synthetic
 from simulator.trace.jobs import JobShape, Trace, build
 from simulator.trace.traces import read
 from tests.bench.queues import waits
@@ -192,7 +191,7 @@ def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> N
 
 def test_a_synthetic_trace_over_racks_is_the_same_replay() -> None:
     fleet = topologies.compile_topology(fleets.preset("80x8"))
-    trace = synthetic.generate(simulator_calls.benchmark(2_500, fleet.total_gpus, 1.2), np.random.default_rng(3))
+    trace = synthetic.generate(samples.benchmark(2_500, fleet.total_gpus, 1.2), np.random.default_rng(3))
     expected = targets.from_requests(trace.requests())
     chosen = policies.load("muster")
     twin = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet, expected)).finish()

@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 
 from scheduler import policies
-from scheduler.compat import start_forecasts
 from scheduler.forecast import start_times
 from scheduler.gang import queue_config
 from scheduler.model import fabrics, gangs, requests
 from scheduler.model.machine_models import catalog
 from scheduler.service.replica import forecasts
 from simulator import replay, scenario
+from simulator.planning import start_forecasts
 from simulator.trace import jobs
 from tests.support import clocks, live, towns
 

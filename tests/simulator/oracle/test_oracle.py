@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 
 from scheduler import policies
-from scheduler.compat import oracle
 from scheduler.model import devices, fabrics, gangs, requests
 from scheduler.model.nodes import NodeTopology
 from scheduler.placement import engine, placements, scorings
 from scheduler.snapshot import snapshots, topologies
+from simulator import oracle
 
 MODEL = devices.GpuModel("A", "x", 16_000)
 WORST_MEAN_GAP = 0.07

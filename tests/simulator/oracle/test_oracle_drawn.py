@@ -7,10 +7,10 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.compat import oracle
 from scheduler.model import gangs, reasons, requests
 from scheduler.placement import engine, placements
 from scheduler.snapshot import snapshots
+from simulator import oracle
 from tests.placement import fleets
 
 LOST_TO_ROLES = 0.02

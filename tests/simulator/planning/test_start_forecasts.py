@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from scheduler.compat import start_forecasts
+from simulator.planning import start_forecasts
 from tests.simulator import runs
 
 

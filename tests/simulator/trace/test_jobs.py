@@ -10,10 +10,9 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.compat import simulator_calls
 from scheduler.model import gangs
 from scheduler.model.requests import PodRequest, RequestKind
-from simulator.trace import jobs, pods, summary, synthetic, traces
+from simulator.trace import jobs, pods, samples, summary, synthetic, traces
 from simulator.trace.formats import muster_columns
 
 ONE = jobs.JobShape(gangs.single("one", PodRequest(gpus=1)))
@@ -92,7 +91,7 @@ def test_columns_that_make_no_trace_are_refused(columns: dict[str, Any], words: 
 
 
 def test_a_hundred_thousand_jobs_take_little_memory() -> None:
-    trace = synthetic.generate(simulator_calls.benchmark(100_000, 4_000), np.random.default_rng(1))
+    trace = synthetic.generate(samples.benchmark(100_000, 4_000), np.random.default_rng(1))
     columns = (trace.names, trace.submit_s, trace.duration_s, trace.expected_s, trace.shape, trace.tenant)
     assert sum(column.nbytes for column in columns) + trace.priority.nbytes < 100_000 * 100
     assert sys.getsizeof(trace) < 1000

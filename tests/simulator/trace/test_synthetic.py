@@ -5,7 +5,6 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from scheduler.compat import simulator_calls
 from scheduler.model import requests
 from simulator.trace import jobs, samples, summary, synthetic, workloads
 
@@ -35,7 +34,7 @@ def test_classes_become_shares_partitions_and_gangs() -> None:
 
 def test_jobs_offer_the_load_that_was_asked_for() -> None:
     for load in (0.3, 0.9, 1.4):
-        trace = synthetic.generate(simulator_calls.benchmark(5_000, 512, load), np.random.default_rng(4))
+        trace = synthetic.generate(samples.benchmark(5_000, 512, load), np.random.default_rng(4))
         assert summary.summarise(trace).offered_load(512) == pytest.approx(load, rel=0.01)
 
 
@@ -58,7 +57,7 @@ def test_declared_times_are_never_below_the_true_ones() -> None:
 
 
 def test_burstiness_is_the_variation_between_arrivals() -> None:
-    source = simulator_calls.benchmark(20_000, 4_000)
+    source = samples.benchmark(20_000, 4_000)
     for burstiness in (0.5, 1.0, 3.0):
         spec = source.spec.model_copy(update={"burstiness": burstiness})
         trace = synthetic.generate(source.model_copy(update={"spec": spec}), np.random.default_rng(9))
@@ -66,7 +65,7 @@ def test_burstiness_is_the_variation_between_arrivals() -> None:
 
 
 def test_a_swing_moves_arrivals_into_the_day() -> None:
-    source = simulator_calls.benchmark(50_000, 2_000)
+    source = samples.benchmark(50_000, 2_000)
     spec = source.spec.model_copy(update={"swing": 0.8})
     trace = synthetic.generate(source.model_copy(update={"spec": spec}), np.random.default_rng(9))
     phase = (trace.submit_s % 86_400) / 86_400
