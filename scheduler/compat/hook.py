@@ -106,7 +106,11 @@ class _Gone(importlib.abc.Loader):
         )
 
     def _forward(self, name: str) -> Any:
-        value = getattr(importlib.import_module(str(self._successor)), name)
+        successor = importlib.import_module(str(self._successor))
+        if name == "__all__":
+            every = getattr(successor, name, vars(successor))
+            return [each for each in _public(*every) if not isinstance(vars(successor).get(each), ModuleType)]
+        value = getattr(successor, name)
         if isinstance(value, ModuleType):  # a submodule of that name may be another than the former one
             raise AttributeError(name)
         return value
@@ -129,7 +133,13 @@ class _Present(SourceFileLoader):
         members.add_parameters(module, self._rows)
 
 
+def _public(*names: str) -> list[str]:
+    return [name for name in names if name.isidentifier() and not name.startswith("_")]
+
+
 def _look_up(module: ModuleType, rows: Mapping[str, str], name: str) -> Any:
+    if name == "__all__":  # for ``import *``
+        return _public(*vars(module), *rows)
     if name not in rows:
         raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
     warnings.warn(f"{module.__name__}.{name} is {rows[name]} now", DeprecationWarning, stacklevel=2)

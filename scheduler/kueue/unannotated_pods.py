@@ -14,7 +14,7 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
 
     Before the admission it says what to wait for. One launcher may be such a pod in any job.
     """
-    if identity.kind != "Annotated" or workload.owner.kind not in operators.registry().unwatched_jobs:
+    if identity.kind != identities.ANNOTATED or workload.owner.kind not in operators.registry().unwatched_jobs:
         return ""
     if any(pod.claims and not (pod.gone or pod.deleting) for pod in known.gangs.members(identity.key)):
         return ""

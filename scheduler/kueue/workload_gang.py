@@ -167,7 +167,7 @@ def _gang(
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
     )
     sets = {podset.name: podset for podset in asked.podsets}
-    if identity.kind == "Annotated":
+    if identity.kind == identities.ANNOTATED:
         gang = annotated_sets.as_planned(gang, sets)
     owner = asked.owner if asked.owner.uid else pods.Owner()
     item = operator.owner(identity, view.objects) if operator else None
@@ -283,7 +283,7 @@ def _of_gang(
 ) -> tuple[kueue.PodSet, ...]:
     """Return the pod sets that will be of a gang: the pods of others would wait for the devices that are kept for them."""
     written = {podset.name: identities.written_name(podset.template) for podset in podsets}
-    named = identity.kind == "Annotated" and identity.owner in written.values()
+    named = identity.kind == identities.ANNOTATED and identity.owner in written.values()
     own = tuple(podset for podset in podsets if written[podset.name] == (identity.owner if named else ""))
     only_late = not named and all(podset.name == identities.late_pod_set(asked.owner.kind) for podset in own)
     return () if only_late else own

@@ -21,7 +21,7 @@ def define(separator: str = "; ", /, **templates: Template) -> None:
 def describe(causes: Iterable[Cause], after: str = "") -> str:
     """Return the words for some causes, appended to `after`."""
     for cause in causes:
-        separator, template = TEMPLATES[cause.reason]
+        separator, template = TEMPLATES.get(cause.reason, ("; ", cause.reason))  # a log of another release may have it
         words = (template.format if isinstance(template, str) else template)(**dict(cause.facts))
         after = f"{after}{separator}{words}" if after else words
     return after

@@ -72,7 +72,7 @@ def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
 
 def _need_labels(pod: pods.Pod, required: tuple[node_admission.Requirement, ...], known: world.World) -> None:
     """Hold a pod for one turn if a rule names a node label that the fleet lacks: it has only those that were asked for."""
-    gang = known.gang_of(pod)  # a template has none, and its caller asks for the labels
+    gang = known.gang_of(pod) if known.pod_of(pod.uid) else None  # whoever asks about a template asks for its labels
     if gang is not None and known.look_for(node_admission.Admission(required)):
         known.gangs.mark(gang.key)
         known.wake.set()

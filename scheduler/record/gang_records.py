@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from scheduler.gang import effects, events
-from scheduler.model import gangs
+from scheduler.model import causes, gangs, node_admission, reasons
 from scheduler.placement import placements
 from scheduler.record import journals, logs
 
@@ -26,6 +26,9 @@ BLOCK_BYTES = 1 << 20
 
 ENDS = (events.GangFinished.__name__, events.GangCancelled.__name__)
 """After these the machine knows the gang no more."""
+
+FACT_TYPES = (causes.Cause, node_admission.Admission, gangs.RolesApart, gangs.LabelRule)
+"""The classes of which the core makes facts."""
 
 MOST_BYTES = 256 << 20
 """Of the newest logs, in which gangs are looked for that have ended."""
@@ -216,9 +219,30 @@ def _made(kind: type, content: dict[str, Any], gang: gangs.Gang) -> Any:
     for part in dataclasses.fields(kind):
         if part.name == "placement":
             values["placement"] = _made(placements.Placement, content["placement"], gang)
+        elif hints[part.name] is reasons.Rejection:
+            values[part.name] = _rejection(content[part.name])
         elif part.name != "gang" and part.name in content:
             values[part.name] = msgspec.convert(content[part.name], hints[part.name])
     return kind(**values)
+
+
+def _rejection(content: dict[str, Any]) -> reasons.Rejection:
+    """Return a refusal with its causes. Format 2 has their sentence instead."""
+    found = _fact(content.get("causes", []))
+    if detail := content.get("detail"):
+        found = (causes.Cause.of("Note", text=detail),)
+    return dataclasses.replace(msgspec.convert(content | {"causes": ()}, reasons.Rejection), causes=found)
+
+
+def _fact(value: Any) -> Any:
+    """Return a cause, or one of its facts, as it was logged. JSON names no types, so an object is known by its fields."""
+    if isinstance(value, list):
+        return tuple(map(_fact, value))
+    if not isinstance(value, dict):
+        return value
+    kind = next(kind for kind in FACT_TYPES if value.keys() <= _hints(kind).keys())
+    made = msgspec.convert(value, kind)
+    return dataclasses.replace(made, facts=_fact(value["facts"])) if isinstance(made, causes.Cause) else made
 
 
 @functools.cache

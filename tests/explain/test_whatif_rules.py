@@ -18,6 +18,7 @@ from tests.patience import until
 from tests.support import live
 from tests.support.affinities import apart, labelled, running, spread
 from tests.support.cluster_nodes import HOSTNAME, label, nodes
+from tests.support.cluster_pods import settled
 from tests.support.statuses import notes
 from tests.support.volumes import local_disks, storage, with_disk
 
@@ -231,3 +232,14 @@ async def test_a_trial_keeps_the_quotas_of_its_moment(home: live.Cluster) -> Non
     await home.bound("later")
     trial.search()
     assert [gang.size for gang in trial.allowed] == [3]
+
+
+async def test_the_first_question_about_a_new_topology_key_is_answered_rightly(home: live.Cluster) -> None:
+    asker = await started(home)
+    hosts = await nodes(home)
+    db = labelled("db")
+    db["spec"] = {"nodeName": hosts[0], "containers": db["spec"]["containers"]}
+    await home.create(db)
+    await settled(home)
+    [node] = await tried(asker, as_job(apart(labelled("train"), "pool", "db"), 1))
+    assert node in hosts[2:]

@@ -1,10 +1,14 @@
 """What is known of a gang from the decision logs alone."""
 
+from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from scheduler.gang import effects, events
+from scheduler.messages import refusal_messages
+from scheduler.model import causes, gangs, node_admission
 from scheduler.record import gang_records, journals
 from tests.support import small_core
 
@@ -54,3 +58,35 @@ def test_a_search_that_takes_too_long_says_how_far_it_came(tmp_path: Path) -> No
     feed(log(tmp_path, "20261222T220000.000000"), events.Tick())
     with pytest.raises(gang_records.TooLong, match="20261222T220000"):
         gang_records.find(tmp_path, "ml", ["train"], -1.0)
+
+
+def on_nodes(*required: node_admission.Requirement) -> gangs.Gang:
+    gang = small_core.gang("ml/train", 1, 4)
+    [role] = gang.roles
+    return replace(
+        gang, roles=(replace(role, request=replace(role.request, nodes=node_admission.Admission(required))),)
+    )
+
+
+@pytest.mark.parametrize(
+    "gang",
+    [
+        on_nodes(node_admission.Requirement("pool", "In", ("h200",))),
+        on_nodes(node_admission.Requirement(node_admission.NAME, "NotIn", tuple(small_core.NAMES), True, "its volume")),
+    ],
+    ids=["selector", "nested-causes"],
+)
+def test_a_logged_refusal_has_the_causes_and_the_words_that_it_had(tmp_path: Path, gang: gangs.Gang) -> None:
+    journal = log(tmp_path, "20261222T220000.000000")
+    [decided] = journal.handle(events.GangSubmitted(gang), 0)
+    journal.close()
+    [logged] = gang_records.find(tmp_path, "ml", ["train"], LONG_S).steps[0].follows
+    assert decided.rejection.causes and logged.rejection == decided.rejection
+    assert refusal_messages.text(logged.rejection) == refusal_messages.text(decided.rejection)
+
+
+def test_facts_of_every_type_come_back_from_json() -> None:
+    taints = ((("gpu", "", "NoSchedule"), 2),)
+    rules = (gangs.RolesApart(("a", "b"), "rack"),)
+    cause = causes.Cause.of("Any", taints=taints, rules=rules, rule=gangs.LabelRule("pool", "together", ("a",)))
+    assert gang_records._fact(msgspec.json.decode(msgspec.json.encode(cause))) == cause

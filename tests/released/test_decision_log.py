@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.gang import effects
+from scheduler.messages import refusal_messages
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import stored
 
@@ -60,3 +61,11 @@ def test_the_history_of_a_gang_is_found_among_packed_fleets(tmp_path: Path) -> N
     record = gang_records.find(tmp_path, "default", ['[^"]*low[^"]*'], 60)
     assert record is not None and len(gang_records.node_devices(tmp_path, record.fleet)) == 3
     assert {effects.Start, effects.Evict} <= {type(effect) for step in record.steps for effect in step.follows}
+
+
+@pytest.mark.parametrize("folder", [FIRST, SECOND], ids=["0.1.0", "f5088670"])
+def test_a_refusal_keeps_its_sentence(folder: Path) -> None:
+    written = (json.loads(line) for path in folder.glob("*.jsonl") for line in path.read_text().splitlines())
+    refusals = [each["rejection"] for line in written for each in line.get("effects", ()) if "rejection" in each]
+    details = [each["detail"] for each in refusals]
+    assert any(details) and [refusal_messages.detail(gang_records._rejection(each)) for each in refusals] == details

@@ -15,6 +15,7 @@ from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.service.loop import executors
 from simulator.planning.kueue import objects
+from tests.released import stored
 from tests.support.small_core import core
 
 POD = pods.read({"metadata": {"namespace": "ml", "name": "w", "uid": "u"}, "spec": {"containers": []}})
@@ -66,3 +67,10 @@ def test_pods_are_marked_with_a_reason_or_without() -> None:
 def test_a_pod_set_that_is_given_a_group_shares_its_domain() -> None:
     pod_set = objects.PodSet(gangs.Role("main", 1, requests.PodRequest()), 1, (), "ring", ("rack",))
     assert (pod_set.group, pod_set.role.constraint.together, pod_set.levels) == ("ring", "ring", ("rack",))
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_importing_everything_of_a_former_module_gives_its_former_names() -> None:
+    imported: dict[str, object] = {}
+    exec("from scheduler.kube.gangs.marks import *", imported)
+    assert stored.load("public_names.json", stored.RELEASES[-1])["scheduler.kube.gangs.marks"].keys() <= imported.keys()

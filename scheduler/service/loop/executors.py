@@ -255,7 +255,7 @@ class Executor(gang_reports.GangReports):
         identity = gang.workload.identity
         provisional = identity.kind == identities.PREBUILT
         start = reservation_answer.Start(identity.name, decision, text, domain, provisional=provisional)
-        if identity.kind == "Annotated" and placement is not None:
+        if identity.kind == identities.ANNOTATED and placement is not None:
             podsets = frozenset(role.name for role in placement.gang.roles)
             start = replace(start, shared_name=identity.owner, podsets=podsets)
         self.answer(gang.reserver, start)
