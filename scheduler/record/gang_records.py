@@ -215,7 +215,8 @@ def _effect(content: dict[str, Any], gang: gangs.Gang) -> effects.Effect:
 
 def _made(kind: type, content: dict[str, Any], gang: gangs.Gang) -> Any:
     """Return a value whose gang is left out, or is there by its name alone."""
-    hints, values = _hints(kind), {"gang": gang}
+    hints = _hints(kind)
+    values: dict[str, Any] = {"gang": gang}
     for part in dataclasses.fields(kind):
         if part.name == "placement":
             values["placement"] = _made(placements.Placement, content["placement"], gang)

@@ -87,6 +87,6 @@ def test_a_logged_refusal_has_the_causes_and_the_words_that_it_had(tmp_path: Pat
 
 def test_facts_of_every_type_come_back_from_json() -> None:
     taints = ((("gpu", "", "NoSchedule"), 2),)
-    rules = (gangs.RolesApart(("a", "b"), "rack"),)
+    rules = (gangs.RolesApart("rack", ("a", "b")),)
     cause = causes.Cause.of("Any", taints=taints, rules=rules, rule=gangs.LabelRule("pool", "together", ("a",)))
     assert gang_records._fact(msgspec.json.decode(msgspec.json.encode(cause))) == cause

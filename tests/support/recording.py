@@ -5,7 +5,7 @@ A refactoring must not change what Muster writes. Record before and after it, th
     PYTHONHASHSEED=0 pytest -p tests.support.recording --record BEFORE tests/...
     python -m tests.support.recording BEFORE AFTER
 
-With ``--record``, tests in real time are skipped. A recording is named after its test function, so tests may move.
+Tests in real time run as usual, and are not recorded. A recording is named after its test function, so tests may move.
 """
 
 import argparse
@@ -40,21 +40,19 @@ def pytest_runtest_protocol(item):
     changes = []
     publish, start = store.Store._publish, store.Store.__init__
 
-    def start_in_virtual_time(self):
-        if not isinstance(getattr(time.time, "__self__", None), clocks.Clock):
-            pytest.skip("runs in real time")
+    def start_repeatably(self):
+        patched.setattr(objects, "SEED", int(_is_virtual()))
         start(self)
 
     def record(self, change):
         publish(self, change)
-        if not change.storage.startswith(NOT_WRITTEN_BY_MUSTER):
+        if _is_virtual() and not change.storage.startswith(NOT_WRITTEN_BY_MUSTER):
             changes.append((round(time.time() - EPOCH, 2), change))
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(store.Store, "__init__", start_in_virtual_time)
+        patched.setattr(store.Store, "__init__", start_repeatably)
         patched.setattr(store.Store, "_publish", record)
         patched.setattr(clocks, "START", EPOCH)
-        patched.setattr(objects, "SEED", 1)
         random.seed(0)  # the jitter of back-offs
         result = yield
     if changes:
@@ -63,6 +61,10 @@ def pytest_runtest_protocol(item):
         name = re.sub(r"[^\w.-]+", "_", item.name)[:180]
         (folder / f"{name}-{zlib.crc32(item.name.encode()):08x}.txt").write_text("".join(_lines(changes)))
     return result
+
+
+def _is_virtual():
+    return isinstance(getattr(time.time, "__self__", None), clocks.Clock)
 
 
 def _lines(changes):
