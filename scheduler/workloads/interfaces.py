@@ -310,7 +310,7 @@ class WorkloadOperator(GangOperator):
     spec_types: Mapping[str, str] = {}
     """For what-if to find misspelt fields, as in `manifest_fields`; the type of ``spec`` is the `kind` plus "Spec"."""
     reviewed_kinds: tuple[str, ...] = ()
-    """The kinds in which the webhook looks for `missing_fields`; the chart's webhook.yaml has to send them to it."""
+    """The kinds in which the webhook looks for `missing_fields`."""
     pod_set_names: Mapping[str, str] = {}
     """Kueue's pod sets by role, where their names differ."""
 

@@ -366,6 +366,10 @@ class _Merged:
             if isinstance(fields := found.safe_get(kind) or {}, dict):
                 return _Named(fields, f"{kind} {name!r}", found.path)
         files = ", ".join(map(str, self._paths))
+        if group == "contexts" and not name:
+            raise KubeconfigError(
+                f"kubeconfig {files}: current-context: missing; set it with kubectl config use-context"
+            )
         raise KubeconfigError(f"kubeconfig {files}: {group}: none is called {name!r}")
 
 

@@ -346,6 +346,7 @@ async def test_errors_name_file_and_field(tmp_path: Path, cluster: Entry, user: 
         ("- a", "no mapping at its top"),
         ("a: [", "kubeconfig .*config"),
         ("current-context: x", "contexts: none is called 'x'"),
+        ("kind: Config", "current-context: missing; set it with kubectl config use-context"),
     ],
 )
 async def test_a_file_that_is_none(tmp_path: Path, text: str, said: str) -> None:

@@ -57,3 +57,8 @@
   resources: [clusternetworktopologies]
   verbs: [list, watch]
 {{- end }}
+{{- define "muster.operatorOwners" -}}
+- apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io]
+  apiVersions: ["*"]
+  resources: [jobsets, leaderworkersets]
+{{- end }}

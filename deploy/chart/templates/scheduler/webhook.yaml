@@ -85,9 +85,7 @@ webhooks:
   rules:
   - {apiGroups: [batch], apiVersions: [v1], resources: [jobs, cronjobs], operations: [CREATE, UPDATE], scope: Namespaced}
   - {apiGroups: [apps], apiVersions: [v1], resources: [deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
-  - apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io]
-    apiVersions: ["*"]
-    resources: [jobsets, leaderworkersets]
+  {{- include "muster.operatorOwners" . | nindent 2 }}
     operations: [CREATE, UPDATE]
     scope: Namespaced
   namespaceSelector:
