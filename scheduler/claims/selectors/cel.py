@@ -84,7 +84,7 @@ def compile_expression(text: str) -> Program:
 
     Examples
     --------
-    >>> from scheduler.claims import cel_device
+    >>> from scheduler.claims.selectors import cel_device
     >>> gpu = Device("d", "gpu-0", {"d": {"type": "gpu"}}, {"d": {"memory": cel_device.to_quantity("80Gi")}})
     >>> compile_expression("device.capacity['d'].memory.compareTo(quantity('40Gi')) >= 0").holds(gpu)
     True

@@ -74,7 +74,7 @@ def test_an_extender_call_with_metrics() -> None:
 
     def counted() -> None:
         began = time.perf_counter()
-        face._filter(deciding, body)
+        face.answer("filter", deciding, body)
         face.metrics.seconds.labels("filter").observe(time.perf_counter() - began)
         face.metrics.answers.labels("filter", "200").inc()
 
