@@ -4,7 +4,7 @@ import contextlib
 import inspect
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.lifecycle import adoptions, cooldowns, node_shortages, transitions, unschedulable_nodes
@@ -27,8 +27,9 @@ from scheduler.lifecycle.phases import (
     running_gangs,
 )
 from scheduler.lifecycle.views import gang_views, last_checkpoints, occupied_devices, plan_members
-from scheduler.messages import gang_messages, missing_pod_messages
+from scheduler.messages import gang_messages, missing_pod_messages, step_messages
 from scheduler.model import reasons
+from scheduler.model.causes import Cause
 from scheduler.service.loop import gang_updates, interpreter
 
 NOT_FOR_ROOM = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
@@ -87,7 +88,11 @@ def _apply(core: Any, gang: Any, workload: Any, now: float, *holds: Any) -> Any:
             core.registry.look_at(gang, verdict.recheck_at)
         if not workload.complete:
             break
-    return workload
+    return replace(workload, waiting_for=step_messages.text(workload.held), held=None) if workload.held else workload
+
+
+def _report_reserved(core: Any, gang: Any, obstacle: str, now: float) -> Any:
+    return gang_ends.report_reserved(core, gang, Cause.of("Note", text=obstacle), now)
 
 
 def _check_missing(core: Any, gang: Any, now: float) -> Any:
@@ -119,7 +124,7 @@ class MissingPods:
     is_stopped = _method(gang_ends.is_stopped)
     say_below_minimum = _method(missing_pods.report_below_minimum)
     say_leaving = _method(gang_ends.step_terminating)
-    say_reserved = _method(gang_ends.report_reserved)
+    say_reserved = _method(_report_reserved)
     say_end = _method(_say_end)
     below_minimum = _method(_below_minimum)
     blocked_names = _method(missing_pod_messages.blocked_names)
@@ -303,7 +308,7 @@ def awaited(core: Any, gang: Any, workload: Any, now: float) -> Any:
 def danger(core: Any, gang: Any, asked: Any, member: Any, now: float) -> str:
     if held := outranked_gangs.hold_member(core, gang, asked, member, now):
         core.registry.look_at(gang, held.recheck_at)
-    return held.message if held else ""
+    return step_messages.text(held.cause) if held else ""
 
 
 def seen_pods(executor: Any, namespace: str, planned: Any) -> Iterator[Any]:

@@ -1,4 +1,4 @@
-"""Serves the parameter ``detail`` of `Rejection`. It is loaded with the model, so it imports nothing above that."""
+"""Serves ``detail`` of `Rejection`, and ``text`` of `Shortage`. It is loaded with them, so it imports only the model."""
 
 import functools
 from collections.abc import Callable
@@ -28,3 +28,18 @@ def accept_text(init: Callable[..., None]) -> Callable[..., None]:
 def quoted(text: str) -> tuple[Cause, ...]:
     """Return causes whose words are a text."""
     return (Cause.of("Note", text=text),) if text else ()
+
+
+def with_text(init: Callable[..., None]) -> Callable[..., None]:
+    """Return a constructor of `used_quotas.Shortage` that also takes a `text` in the place of the cause."""
+
+    @functools.wraps(init)
+    def call(*args: Any, **kwargs: Any) -> None:
+        if "text" in kwargs:
+            kwargs["cause"] = next(iter(quoted(kwargs.pop("text"))), None)
+        elif len(args) > 2 and isinstance(args[2], str):
+            args = (*args[:2], next(iter(quoted(args[2])), None))
+        init(*args, **kwargs)
+
+    call.former_parameters = {"text": "cause"}  # type: ignore[attr-defined]
+    return call

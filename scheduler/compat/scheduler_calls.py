@@ -13,6 +13,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.gang import capacity_search, events, quotas, run_times
 from scheduler.kueue import check_controller
 from scheduler.lifecycle.views import plan_builder, used_quotas
+from scheduler.messages import resource_quotas
 from scheduler.model import reasons
 from scheduler.placement import bandwidths, searches
 from scheduler.placement.evictions import defragmentation, victim_search
@@ -138,12 +139,12 @@ def planned(*given: Any, **named: Any) -> Any:
     )
 
 
-def _of_shortage(find: Callable[..., used_quotas.Shortage], part: str) -> Callable[..., str]:
+def _of_shortage(find: Callable[..., used_quotas.Shortage], part: Callable[..., str]) -> Callable[..., str]:
     """Return a function that takes the same as another, and returns one part of its shortage."""
-    return lambda *given, **named: getattr(find(*given, **named), part)
+    return lambda *given, **named: part(find(*given, **named))
 
 
-quota_in_the_way = _of_shortage(used_quotas.shortage, "text")
-quota_lacking = _of_shortage(used_quotas.shortage, "resource")
-quota_full = _of_shortage(used_quotas.for_pod, "text")
-quota_full_for_claims = _of_shortage(used_quotas.for_claims, "text")
+quota_in_the_way = _of_shortage(used_quotas.shortage, resource_quotas.used_up)
+quota_lacking = _of_shortage(used_quotas.shortage, lambda shortage: shortage.resource)
+quota_full = _of_shortage(used_quotas.for_pod, resource_quotas.used_up)
+quota_full_for_claims = _of_shortage(used_quotas.for_claims, resource_quotas.used_up)

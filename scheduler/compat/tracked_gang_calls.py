@@ -5,6 +5,7 @@ from typing import Any
 
 from scheduler.lifecycle import gang_phases
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.messages import step_messages, wording
 
 
 def _field(part: str, name: str, default: Any = None, kind: type[Any] = object, start: Any = None) -> property:
@@ -47,7 +48,7 @@ recorded = _field("status", "recorded")
 reason = _field("status", "reason")
 offer = _field("status", "offer")
 shown_at = _field("status", "conditions_at")
-avoided = _field("status", "avoided")
+avoided = property(step_messages.avoided, lambda gang, text: setattr(gang.status, "avoided", wording.note(text)))
 tried_at = _field("status", "retry_at")
 growth = _field("status", "growth")
 

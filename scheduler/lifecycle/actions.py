@@ -12,15 +12,17 @@ from typing import TypeVar
 from scheduler.gang import effects, events
 from scheduler.lifecycle.reports import Report
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
 from scheduler.workloads import observed_gangs, plans
 
 
 @dataclass(slots=True)
 class Decide:
-    """Send the machine an event, and apply its effects."""
+    """Send the machine an event, and apply its effects. The words for a `cause` become the event's `detail`."""
 
     event: events.Event
+    cause: Cause | None = None
 
 
 @dataclass(slots=True)
@@ -163,11 +165,12 @@ class Condition(enum.Enum):
 
 @dataclass(slots=True)
 class SetCondition:
-    """Write the condition PodScheduled of some pods."""
+    """Write the condition PodScheduled of some pods, with a quoted `detail` or the words for a `cause`."""
 
     pods: Sequence[Pod]
     condition: Condition
     detail: str = ""
+    cause: Cause | None = None
 
 
 Action = (

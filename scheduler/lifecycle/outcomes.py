@@ -11,6 +11,7 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices, node_demand, plan_members, refused_nodes, write_checks
 from scheduler.model import names, reasons
+from scheduler.model.causes import Cause
 from scheduler.workloads import interfaces, plans, replacements
 
 
@@ -110,7 +111,7 @@ def _start(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if same and gang.workload.complete and not deferred and write_checks.writable(ctx.view, gang, ctx.compiled):
         if write_checks.outdated(ctx.view, gang, ctx.compiled):
             gang.waits()
-            yield Decide(events.BindFailed(gang.key, "a pod was planned on which its places depend"))
+            yield Decide(events.BindFailed(gang.key), Cause("PlacementOutdated"))
             yield Requeue(gang)
         else:
             yield from transitions.write(ctx, gang, now)

@@ -1,4 +1,4 @@
-"""Pods with devices that are being deleted and do not end, told with what their user can do.
+"""Pods with devices that are being deleted and do not end.
 
 A kubelet that does not answer ends no pod: it stays for days, with its devices, until a person says that the machine is off.
 """
@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 from scheduler.cluster import mirror, world
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import effects
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.snapshot import admissions, topologies
 from scheduler.workloads import observed_gangs
@@ -34,11 +35,6 @@ The others would hang too, so they are not evicted for so long after the last of
 says nothing about others. This outlasts the wait for victims, so that other gangs leave first.
 """
 
-NAMED = 2
-"""Pods that a sentence names."""
-
-OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
-
 
 @dataclass(slots=True, eq=False)
 class OverduePods:
@@ -55,7 +51,7 @@ class OverduePods:
     known: world.World
     next_due: float = math.inf
     _ending: set[mirror.Key] = field(default_factory=set)
-    _late: dict[mirror.Key, str] = field(default_factory=dict)
+    _late: dict[mirror.Key, Cause] = field(default_factory=dict)
     hanging: frozenset[str] = frozenset()
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
@@ -75,7 +71,7 @@ class OverduePods:
             self._ending.discard(change.key)
 
     def update(self, now: float) -> list[mirror.Key]:
-        """Return the pods of which something else is to be said than before."""
+        """Return the pods whose cause has changed."""
         before, self._late, self.next_due = self._late, {}, math.inf
         for key in sorted(self._ending):
             pod = self.known.store["pods"][key]
@@ -84,7 +80,7 @@ class OverduePods:
                 self.next_due = min(self.next_due, now + left_s)
             else:
                 awaited_s = left_s - LATE_S + VICTIM_S if is_victim(self.known, pod) else 0.0
-                self._late[key] = self._said(pod) + (_spares(pod) if awaited_s > 0 else "")
+                self._late[key] = self._cause(pod, is_awaited=awaited_s > 0)
                 self.next_due = min(self.next_due, now + awaited_s if awaited_s > 0 else math.inf)
         self._note_hanging(now)
         return sorted(key for key in before.keys() | self._late.keys() if before.get(key) != self._late.get(key))
@@ -118,24 +114,18 @@ class OverduePods:
         """Return whether one of some pods should have ended."""
         return bool(self._late) and any((pod.namespace, pod.name) in self._late for pod in members)
 
-    def text(self, members: Iterable[pods.Pod] | None = None) -> str:
-        """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""
-        return "".join(f"; {words}" for words in self.clauses(members))
-
-    def clauses(self, members: Iterable[pods.Pod] | None = None) -> list[str]:
-        """Return the parts of `text`."""
+    def causes(self, members: Iterable[pods.Pod] | None = None) -> list[Cause]:
+        """Return a cause for each pod that should have ended, of some pods or of all."""
         keys = self._late if members is None else [(pod.namespace, pod.name) for pod in members]
-        late = [self._late[key] for key in keys if key in self._late]
-        others = reasons.counted(len(late) - NAMED, "more pod does", "more pods do")
-        return late[:NAMED] + [f"{others} not end either"] * (len(late) > NAMED)
+        return [self._late[key] for key in keys if key in self._late]
 
-    def in_the_way(self, gang: gangs.Gang, fleet: topologies.Topology) -> str:
-        """Say `text` of the pods on nodes that a gang may choose, whatever their taints: a dead node has some."""
+    def on_nodes_of(self, gang: gangs.Gang, fleet: topologies.Topology) -> list[pods.Pod]:
+        """Return such pods on the nodes that a gang may choose, whatever their taints: a dead node has some."""
         if not self._late:
-            return ""
+            return []
         chosen = admissions.of_any_pod(fleet, gang).selected
         late = filter(None, map(self.known.pod, self._late))
-        return self.text(pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]])
+        return [pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]]]
 
     def _needs_driver(self, pod: pods.Pod) -> bool:
         """Return whether a pod has devices that Muster plans on a node whose driver is down."""
@@ -143,27 +133,19 @@ class OverduePods:
         rows = (row for claim in own for row in claim.rows or ())
         return self.known.live.lacks_driver(pod.node) and any(map(self.known.options.plans, rows))
 
-    def _said(self, pod: pods.Pod) -> str:
+    def _cause(self, pod: pods.Pod, is_awaited: bool) -> Cause:
         node = self.known.live.node(pod.node)
-        keeps = f"pod {pod.key} should have ended at {pod.ends} and keeps its devices"
-        if node is not None and node.ready:
-            if self._needs_driver(pod):
-                why = f"the kubelet needs their driver to end it, and none publishes them on node {pod.node}"
-                return f"{keeps}: {why}; start the driver there, or end the pod with kubectl delete pod --force"
-            finalizers = "at its finalizers, and " if pod.retained else ""
-            return f"{keeps}: look {finalizers}at what its containers do on node {pod.node}"
-        return (
-            f"{keeps}, since node {pod.node} does not answer: once that machine is certainly off, "
-            f"kubectl delete pod --force ends it, or the taint {OUT_OF_SERVICE} on the node"
-        )
+        if node is None or not node.ready:
+            why = Cause.of("KubeletSilent", node=pod.node)
+        elif self._needs_driver(pod):
+            why = Cause.of("KubeletLacksDriver", node=pod.node)
+        else:
+            why = Cause.of("PodHangs", node=pod.node, finalizers=bool(pod.retained))
+        until = timestamps.timestamp(timestamps.seconds(pod.ends) + VICTIM_S) if is_awaited else ""
+        return Cause.of("PodOverdue", pod=pod.key, ends=pod.ends, causes=(why,), awaited_until=until)
 
 
 def is_victim(known: world.World, pod: pods.Pod) -> bool:
     """Return whether a pod was evicted to make room, on a node that answers."""
     node = known.live.node(pod.node)
     return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready
-
-
-def _spares(victim: pods.Pod) -> str:
-    until = timestamps.timestamp(timestamps.seconds(victim.ends) + VICTIM_S)
-    return f" (it was evicted to make room, and no other pod has to leave in its place before {until})"

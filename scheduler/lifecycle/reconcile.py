@@ -163,7 +163,7 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
     gang.see(workload)
     yield from adoptions.adopt_returned(ctx, gang, now)
     yield from adoptions.withdraw_if_bound(ctx, gang, now)
-    gang.status.avoided, gang.status.retry_at = ctx.refused.avoided(workload, now)
+    gang.status.avoided, gang.status.retry_at = ctx.refused.restrictions(workload, now)
     if new_owner:
         yield Do(Task.RESTORE_RECORD, gang)
     if workload.complete and _is_alive(workload):

@@ -5,6 +5,7 @@ from enum import Enum, auto
 
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import reasons
+from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
 
 
@@ -96,3 +97,4 @@ class Report:
     seconds: float = 0.0
     detail: str = ""
     rejection: reasons.Rejection | None = None
+    cause: Cause | None = None

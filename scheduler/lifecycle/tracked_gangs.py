@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.lifecycle import gang_phases
 from scheduler.model import reasons
+from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
@@ -100,8 +101,8 @@ class Status:
         Whether the gang has a GangPlacement.
     conditions_at, conditions_reason
         When the conditions of its pods last showed autoscalers why it waits, and the reason of that refusal.
-    avoided : str
-        Which nodes are not tried for it now, and why; begins with a semicolon.
+    avoided : tuple of Cause
+        Which nodes are not tried for it now, and why.
     retry_at : float
         When a node is tried again whose kubelet has refused it; 0 for none.
     growth : str
@@ -119,7 +120,7 @@ class Status:
     recorded: bool = False
     conditions_at: float = -math.inf
     conditions_reason: reasons.Reason | None = None
-    avoided: str = ""
+    avoided: tuple[Cause, ...] = ()
     retry_at: float = 0.0
     growth: str = ""
 

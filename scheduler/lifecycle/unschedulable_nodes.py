@@ -14,6 +14,7 @@ from scheduler.lifecycle.actions import (
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import node_admission
+from scheduler.model.causes import Cause
 from scheduler.snapshot import admissions
 from scheduler.workloads import plans
 
@@ -39,7 +40,7 @@ class UnschedulableNodes:
                 yield from transitions.place_again(self.ctx, gang, now)
             elif gang.state is tracked_gangs.State.RESERVED and (unsuited := self._unsuited(gang)):
                 gang.waits()
-                yield Decide(events.BindFailed(gang.key, f"node {min(unsuited)} has other labels or taints"))
+                yield Decide(events.BindFailed(gang.key), Cause.of("ReservedNodeChanged", node=min(unsuited)))
         yield from self._update_absent()
         closed = self.ctx.compiled.closed
         if closed == self._closed:
@@ -53,7 +54,7 @@ class UnschedulableNodes:
                 yield Requeue(gang)
             elif gang.state is tracked_gangs.State.RESERVED and (node := self._lost(gang)):
                 gang.waits()
-                yield Decide(events.BindFailed(gang.key, f"node {node} {closed[node]}"))
+                yield Decide(events.BindFailed(gang.key), Cause.of("ReservedNodeClosed", node=node, state=closed[node]))
 
     def _update_crowded(self, now: float) -> Step[None]:
         """Place those gangs again whose room on a node other pods have taken while their devices are waited for.

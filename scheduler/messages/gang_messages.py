@@ -8,7 +8,7 @@ from scheduler.common import bad_input
 from scheduler.gang import capacity_search, effects
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import scheduler_signs
-from scheduler.messages import refusal_messages
+from scheduler.messages import refusal_messages, step_messages
 from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
@@ -91,7 +91,7 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
     workload = gang.workload
     if _is_one_pod(gang) and all(member.pod.deleting and member.pod.node for member in workload.members):
         return f"the pod is being deleted, and has its devices until it has ended{f'; {why}' if why else ''}"
-    what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
+    what = step_messages.awaited(gang)
     return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
 
 
@@ -340,7 +340,7 @@ def short(
     workload = gang.workload
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
-    what = workload.waiting_for or reasons.counted(workload.missing, "more pod")
+    what = step_messages.awaited(gang)
     unbound = [member.pod.place and not member.pod.node for member in workload.members]
     bound = any(runs and not waits for runs, waits in zip(run, unbound, strict=True))
     text = f"the gang {'runs, and ' if bound else ''}waits for {what}"

@@ -6,7 +6,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import unbound_pods, used_quotas
-from scheduler.messages import gang_messages, group_minimums
+from scheduler.messages import gang_messages, group_minimums, overdue_messages, resource_quotas
 from scheduler.model import reasons
 from scheduler.model.levels import HOSTNAME
 from scheduler.workloads import kueue_domains, operators
@@ -17,7 +17,7 @@ NAMED = 3
 
 def incomplete(ctx: Context, gang: TrackedGang) -> str:
     """Say after a semicolon why a gang without a plan does not get what it waits for; "" for nothing known."""
-    why = _clause(_lacks_quota(ctx, gang)) or ctx.overdue.text(gang.pods)
+    why = _clause(_lacks_quota(ctx, gang)) or overdue_messages.text(ctx.overdue, gang.pods)
     if gang.workload.missing and not why:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
         why = why or _clause(
@@ -38,8 +38,8 @@ def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> 
     hint = held_up(ctx, gang) or _vain_replacements(ctx, gang, lost)
     text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang), hint)
     full = used_quotas.Shortage() if gang.status.growth else used_quotas.shortage(ctx.view, gang.workload)
-    cause = full.text and f"; {used_quotas.advice(ctx.view, gang.workload, full)}"
-    cause += ctx.overdue.text(gang.pods) + blocked_names(ctx, gang)
+    cause = f"; {resource_quotas.advice(ctx.view, gang.workload, full)}" if full.cause else ""
+    cause += overdue_messages.text(ctx.overdue, gang.pods) + blocked_names(ctx, gang)
     waiting = unbound_pods.ungated(gang)
     if lacks := unbound_pods.missing_quorum(ctx, gang, waiting):
         cause += f"; {gang_messages.unbound_count(waiting)}: they wait for {lacks}"
@@ -112,7 +112,7 @@ def former_pods(ctx: Context, gang: TrackedGang) -> str:
     """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""
     identity = gang.workload.identity
     former = operators.of(identity).former_pods(identity, ctx.objects) if gang.workload.missing else []
-    return gang_messages.former_pods(former) + ctx.overdue.text(former)
+    return gang_messages.former_pods(former) + overdue_messages.text(ctx.overdue, former)
 
 
 def blocked_names(ctx: Context, gang: TrackedGang) -> str:
@@ -150,7 +150,7 @@ def _nodeless(ctx: Context, gang: TrackedGang) -> set[str]:
 def _lacks_quota(ctx: Context, gang: TrackedGang) -> str:
     """Say which quota keeps missing pods or claims from being created, and which other gangs wait with a part of it."""
     space, shortage = gang.workload.identity.namespace, used_quotas.shortage(ctx.view, gang.workload)
-    if not shortage.text:
+    if not shortage.cause:
         return ""
     others = sorted(
         key
@@ -159,4 +159,4 @@ def _lacks_quota(ctx: Context, gang: TrackedGang) -> str:
         if other.plan is None and not other.workload.complete
         if used_quotas.counts_in(ctx.view, other.workload, shortage.resource)
     )
-    return used_quotas.advice(ctx.view, gang.workload, shortage, ", ".join(others[:NAMED]))
+    return resource_quotas.advice(ctx.view, gang.workload, shortage, ", ".join(others[:NAMED]))

@@ -11,7 +11,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import inherited_claims
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.views import scheduler_signs, unbound_pods
-from scheduler.messages import gang_messages, missing_pod_messages
+from scheduler.messages import gang_messages, kueue_messages, missing_pod_messages, overdue_messages, step_messages
 from scheduler.model import names, reasons
 from scheduler.objects import pods
 
@@ -22,9 +22,9 @@ NO_WORKERS = (
 
 
 def describe(ctx: Context, report: Report) -> str:
-    """Return the message of a report; its `detail` for a topic that has no words of its own."""
+    """Return the message of a report; its `detail` or `cause` for a topic that has no words of its own."""
     words = _WORDS.get(report.topic)
-    return words(ctx, report) if words else report.detail
+    return words(ctx, report) if words else report.detail or step_messages.text(report.cause)
 
 
 def claim_replaced(lost: list[pods.Pod]) -> str:
@@ -85,14 +85,15 @@ def _unbound(report: Report, cause: str) -> str:
 def _timeout(ctx: Context, report: Report) -> str:
     if gated := [pod for pod in report.pods if names.GATE in pod.gates]:
         return gang_messages.unreleased(gated, report.seconds, report.gang.status.message)
-    cause = report.detail or unbound_pods.first_exclusion(ctx, report.gang, report.pods)
+    cause = step_messages.text(report.cause or unbound_pods.first_exclusion(ctx, report.gang, report.pods))
     if cause or any(map(scheduler_signs.is_refused, report.pods)):
         return _with_volumes(ctx, report, _unbound(report, cause))
     return _unbound(report, _volumes(ctx, report))
 
 
 def _stranded(ctx: Context, report: Report) -> str:
-    return _with_volumes(ctx, report, _unbound(report, unbound_pods.first_exclusion(ctx, report.gang, report.pods)))
+    cause = step_messages.text(unbound_pods.first_exclusion(ctx, report.gang, report.pods))
+    return _with_volumes(ctx, report, _unbound(report, cause))
 
 
 def _immovable(ctx: Context, report: Report) -> str:
@@ -121,7 +122,7 @@ def _followers(ctx: Context, report: Report) -> str:
 
 
 def _ending(ctx: Context, report: Report) -> str:
-    return missing_pod_messages.ending(ctx, report.gang) + ctx.overdue.text(report.gang.pods)
+    return missing_pod_messages.ending(ctx, report.gang) + overdue_messages.text(ctx.overdue, report.gang.pods)
 
 
 _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
@@ -131,6 +132,7 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     ),
     Topic.INCOMPLETE: lambda ctx, r: gang_messages.incomplete(r.gang) + missing_pod_messages.incomplete(ctx, r.gang),
     Topic.PLAN_DROPPED: lambda _, r: gang_messages.incomplete(r.gang),
+    Topic.HELD_BY_KUEUE: lambda ctx, r: kueue_messages.not_admitted(ctx, r.gang),
     Topic.NO_VERDICT: lambda _, r: gang_messages.unjudged(r.pods[0].scheduler),
     Topic.REFUSED: _refused,
     Topic.BELOW_QUORUM: lambda ctx, r: _not_bound(r, _quorum(ctx, r)),
@@ -145,7 +147,9 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.STRANDED: _stranded,
     Topic.IMMOVABLE: _immovable,
     Topic.IMMOVABLE_ON_LOST_NODE: _immovable,
-    Topic.DISPLACED: lambda _, r: f"{_unbound(r, r.detail)}; its devices were freed, and it is planned again",
+    Topic.DISPLACED: lambda _, r: (
+        f"{_unbound(r, step_messages.text(r.cause))}; its devices were freed, and it is planned again"
+    ),
     Topic.NODES_DELETED: lambda ctx, r: gang_messages.absent(r.names, ctx.known.store.missing_s),
     Topic.NODES_GONE: lambda _, r: gang_messages.departed(r.names),
     Topic.DRIVER_GONE: lambda ctx, r: gang_messages.driverless(r.pods, ctx.patience.bind_s),
@@ -159,7 +163,7 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.PODS_MISSING: lambda ctx, r: missing_pod_messages.missing(ctx, r.gang, r.names, r.seconds),
     Topic.GROUP_PODS_LOST: lambda ctx, r: missing_pod_messages.lost_from_group(ctx, r.gang, r.names, r.seconds),
     Topic.BELOW_MINIMUM: lambda ctx, r: missing_pod_messages.below_minimum(ctx, r.gang),
-    Topic.JOB_ENDED: lambda ctx, r: gang_messages.JOB_ENDED + ctx.overdue.text(r.gang.pods),
+    Topic.JOB_ENDED: lambda ctx, r: gang_messages.JOB_ENDED + overdue_messages.text(ctx.overdue, r.gang.pods),
     Topic.VANISHED: lambda ctx, r: gang_messages.vanished(r.seconds) + missing_pod_messages.failed_leaders(ctx, r.gang),
     Topic.TERMINATING: _ending,
     Topic.LINGERING: _ending,

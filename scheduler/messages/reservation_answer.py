@@ -21,6 +21,8 @@ or a job whose pods never come, would keep devices idle for ever.
 
 MESSAGE_LENGTH = 1024
 
+EXPIRED = "the pods did not come in time; the devices went back"
+
 EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for"
 NOTHING_KEPT = "no devices are kept for it any more; its pods wait for room as without Kueue"
 """What a check says that stays Ready, since the job has been admitted."""

@@ -24,6 +24,9 @@ FIELD_MANAGER = "muster-admission-check"
 MAX_DOMAINS = 100_000
 """Kueue's own limit of domains in one slice of an assignment; ours for all slices together."""
 
+LACKS_PODS = "WaitingForReplacementPods"
+"""The condition of the Workload of a pod group that has lost pods."""
+
 PREBUILT = f"{GROUP}/prebuilt-workload-name"
 """Annotation or label by which a job names a Workload that Kueue has not made for it."""
 

@@ -10,6 +10,7 @@ from typing import Any, Protocol, TypeVar
 
 from scheduler.gang import decision_machine
 from scheduler.model import node_admission
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, outlines
 
@@ -64,10 +65,12 @@ class Verdict:
 
 
 def wait(
-    workload: observed_gangs.ObservedGang, waiting_for: str, recheck_at: float = math.inf, release: bool = False
+    workload: observed_gangs.ObservedGang, waiting_for: str | Cause, recheck_at: float = math.inf, release: bool = False
 ) -> Verdict:
     """Hold a gang. With `release`, it also leaves the queue and gives up the devices that are reserved for it."""
-    return Verdict(replace(workload, waiting_for=waiting_for, unbindable=workload.unbindable or release), recheck_at)
+    text, cause = ("", waiting_for) if isinstance(waiting_for, Cause) else (waiting_for, None)
+    held = replace(workload, waiting_for=text, held=cause, unbindable=workload.unbindable or release)
+    return Verdict(held, recheck_at)
 
 
 Hold = Callable[[ClusterView, observed_gangs.ObservedGang, float], Verdict | None]

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from scheduler.model import gangs
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 
 
@@ -146,6 +147,8 @@ class ObservedGang:
         Whether it stands for a larger gang, of which a ResourceQuota has kept pods or claims from being made.
     error : ValueError or None
         What `waiting_for` or `problem` was made from, if reading the gang raised; code goes by its type and fields.
+    held : Cause or None
+        What a hold of the life cycle has it wait for, in place of `waiting_for`.
     """
 
     identity: Identity
@@ -164,6 +167,7 @@ class ObservedGang:
     unpublished: tuple[str, ...] = ()
     is_part: bool = False
     error: ValueError | None = field(default=None, compare=False, repr=False)
+    held: Cause | None = None
 
     @property
     def lone(self) -> bool:
@@ -181,7 +185,7 @@ class ObservedGang:
     @property
     def complete(self) -> bool:
         """Return whether the gang may be planned."""
-        return self.gang is not None and not (self.missing or self.waiting_for or self.problem)
+        return self.gang is not None and not (self.missing or self.waiting_for or self.held or self.problem)
 
     def with_progress(self, newer: Mapping[str, pods.Pod]) -> "ObservedGang":
         """Return the gang with the `pods.STATUS` and `pods.PLACEMENT` of some of its pods, by UID."""

@@ -17,7 +17,7 @@ from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
-from scheduler.messages import annotation_advice, gang_messages, level_advice, refusal_messages
+from scheduler.messages import annotation_advice, gang_messages, level_advice, refusal_messages, step_messages
 from scheduler.model import names, reasons
 from scheduler.writer import (
     event_recorder,
@@ -495,9 +495,8 @@ def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:
 
 
 def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> tuple[str, MessageFacts]:
-    return _refused(
-        rejection, gang_messages.running(gang), f"{gang.status.avoided}{closed}{gang_messages.older_pods(gang)}"
-    )
+    after = f"{step_messages.avoided(gang)}{closed}{gang_messages.older_pods(gang)}"
+    return _refused(rejection, gang_messages.running(gang), after)
 
 
 def _refused(rejection: reasons.Rejection, progress: str, after: str) -> tuple[str, MessageFacts]:

@@ -3,13 +3,14 @@
 import ast
 import functools
 import inspect
+import re
 import string
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from scheduler.messages import cause_finders, refusal_messages, wording
+from scheduler.messages import cause_finders, refusal_messages, report_messages, wording
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -113,6 +114,69 @@ def test_no_code_reads_a_sentence() -> None:
     assert ALLOWED.keys() <= found.keys()
 
 
+WITHOUT_PROSE = ("scheduler/lifecycle/", "scheduler/service/loop/")
+
+NAMING_TASKS = {"_later", "_until_written", "insist"}
+"""The first argument of these names a task, for the log."""
+
+PROSE = {
+    ("lifecycle/actions.py", ""): "the values of enums describe them to developers",
+    ("lifecycle/tracked_gangs.py", "check"): "invariants, for developers",
+    ("lifecycle/holds/unplaced_members.py", ""): "kube-scheduler's words",
+    ("lifecycle/phases/bindings.py", ""): "kube-scheduler's words",
+    ("lifecycle/views/storage_inputs.py", ""): "kube-scheduler's words",
+    ("lifecycle/views/scheduler_signs.py", ""): "by these, any leader tells its own conditions from kube-scheduler's",
+    ("lifecycle/holds/self_affinity.py", ""): "the phrase of a constraint on nodes, as a node rule gives one",
+    ("lifecycle/holds/self_affinity.py", "confine_to_peer_volumes"): "the same",
+    ("lifecycle/views/gang_views.py", "_ignored"): "an error about the user's input",
+    ("lifecycle/views/gang_views.py", "submitted"): "an error about the user's input",
+    ("lifecycle/views/running_parts.py", "_of_pods"): "names the pod for an error about the user's input",
+    ("lifecycle/views/plan_builder.py", "_terms"): "the empty value of a field of the GangPlacement",
+    ("service/loop/control_loop.py", "check"): "invariants, for developers",
+}
+"""Where these packages may have words all the same, by file and function."""
+
+
+def prose(node: ast.AST) -> Iterator[ast.Constant]:
+    """Yield the strings with a word beside a space, except in docstrings, exceptions, log lines and names of tasks."""
+    children = list(ast.iter_child_nodes(node))
+    match node:
+        case ast.Expr(value=ast.Constant()) | ast.Raise() | ast.keyword(arg="name"):
+            return
+        case ast.Call(func=ast.Attribute(value=ast.Name(id="log"))):
+            return
+        case ast.Call(func=ast.Attribute(attr=name), args=[task, *_]) if name in NAMING_TASKS:
+            children.remove(task)
+        case ast.Constant(value=str(words)) if re.search("[a-z] | [a-z]", words):
+            yield node
+    for child in children:
+        yield from prose(child)
+
+
+@pytest.mark.parametrize(
+    ("code", "is_prose"),
+    [
+        ('holds.wait(workload, f"its {role}")', True),
+        ('self._later(f"show {key}", write(pod, "no room"))', True),
+        ('self._later(f"show {key}", write(pod, Cause("NoRoom")))', False),
+    ],
+)
+def test_prose_is_recognized(code: str, is_prose: bool) -> None:
+    assert bool(list(prose(ast.parse(code)))) is is_prose
+
+
+def test_the_life_cycle_and_the_loop_compose_no_sentences() -> None:
+    found = {
+        (file.removeprefix("scheduler/"), getattr(code, "name", "")): f"{file}:{node.lineno}: {node.value!r}"
+        for file, code in functions()
+        if file.startswith(WITHOUT_PROSE)
+        for node in prose(code)
+    }
+    guilty = [line for place, line in found.items() if place not in PROSE]
+    assert not guilty, "\n".join(["give a Cause or a Report, and word it in scheduler/messages:", *guilty])
+    assert PROSE.keys() <= found.keys()
+
+
 def causes() -> Iterator[tuple[str, set[str] | None]]:
     """Yield the reason and the names of the facts wherever a cause is made; None where they are computed."""
     for node in (node for _, code in functions() for node in ast.walk(code)):
@@ -124,7 +188,7 @@ def causes() -> Iterator[tuple[str, set[str] | None]]:
 
 
 def test_every_cause_has_a_wording_that_takes_its_facts_and_no_wording_is_unused() -> None:
-    assert cause_finders.WAITING and refusal_messages.NAMED  # importing them defines the wording
+    assert cause_finders.WAITING and refusal_messages.NAMED and report_messages.NO_WORKERS  # imports define the wording
     made = list(causes())
     assert {reason for reason, _ in made} == wording.TEMPLATES.keys()
     for reason, facts in made:

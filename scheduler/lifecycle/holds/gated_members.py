@@ -5,6 +5,7 @@ from scheduler.lifecycle.actions import Condition, SetCondition, Step, Ungate, W
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import outranked_gangs
 from scheduler.model import names
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, operators, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
@@ -68,7 +69,7 @@ def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: fl
         return
     yield WakeAt(gang, held.recheck_at)
     if not member.unbound and not ctx.known.fleet_changed:
-        yield SetCondition([member], Condition.NO_NODE, f"It waits for {held.message}")
+        yield SetCondition([member], Condition.NO_NODE, cause=Cause.of("PodHeld", causes=(held.cause,)))
 
 
 def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:

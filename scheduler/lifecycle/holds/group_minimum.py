@@ -11,7 +11,8 @@ from scheduler.gang import capacity_search
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.context import Context, GroupOrder
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.model import gangs, reasons, requests
+from scheduler.model import gangs, requests
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.placement import engine
 from scheduler.snapshot import bulk
@@ -45,19 +46,16 @@ def _verdict(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: li
     if (lacks := share.others - sum(_has_capacity(ctx, pod) for pod in others)) <= 0:
         return Verdict(workload)
     if (absent := share.others - sum(_may_start(ctx, pod) for pod in others)) > 0:
-        why = f"{reasons.counted(absent, 'more pod')} of {share.where} that can start: the gang is below its minimum"
-        return holds.wait(workload, why, release=True)
-    if what := _too_small(ctx, asked, others, share.others):
-        why = f"{what}: it can't hold the gangs that make the minimum of {share.where} together"
-        return holds.wait(workload, why, release=True)
-    why = f"room for {reasons.counted(lacks, 'more pod')} of {share.where}, which are of other gangs"
+        return holds.wait(workload, Cause.of("GroupBelowMinimum", count=absent, group=share.where), release=True)
+    if limit := _too_small(ctx, asked, others, share.others):
+        return holds.wait(workload, Cause.of("GroupTooLarge", causes=(limit,), group=share.where), release=True)
     if _yields(ctx, gang, workload, others, now) or _takes_in_vain(ctx, workload, others, lacks, now):
-        return holds.wait(workload, why, release=True)
+        return holds.wait(workload, Cause.of("GroupLacksCapacity", count=lacks, group=share.where), release=True)
     if ctx.holding(gang) is None:
         in_vain = _evicts_in_vain(ctx, asked, others, lacks, now)
         return Verdict(replace(workload, gang=replace(asked, preempts=False)) if in_vain else workload)
     ctx.group_holders[gang.key] = _turn(workload, others)
-    return holds.wait(workload, f"{why}; its own devices are kept")
+    return holds.wait(workload, Cause.of("ReservedForGroup", count=lacks, group=share.where))
 
 
 def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
@@ -66,24 +64,24 @@ def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
     return (refusal is not None and refusal.permanent) or ctx.machine.never(gang) is not None
 
 
-def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: int) -> str:
-    """Say what has to become larger for a gang and so many pods of other gangs, "" for nothing that is known.
+def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: int) -> Cause | None:
+    """Return what has to become larger for a gang and so many pods of other gangs, if that is known.
 
     Otherwise a part of the group would keep its devices for ever.
     """
     asked = _asked(ctx, others)
     needed -= len(others) - len(asked)  # nothing is known of those, so they cost nothing
     if needed <= 0 or own.minimum < own.size:
-        return ""
+        return None
     least = sorted(asked, key=lambda each: each[0].gpus)[:needed]
     mine = [role.request for _, role, _ in own.ranks()]
     whole = _sum(own, [*mine, *(request for request, _ in least)])
     refusal = ctx.machine.ledger.refusal(whole)
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
-        return f"a larger quota of tenant {own.tenant}"
+        return Cause.of("LargerQuota", tenant=own.tenant)
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
-        return ""  # other pods than the smallest might fit
-    return "a larger fleet" if engine.never(whole, ctx.compiled.scoring) is not None else ""
+        return None  # other pods than the smallest might fit
+    return Cause("LargerFleet") if engine.never(whole, ctx.compiled.scoring) is not None else None
 
 
 def _asked(ctx: Context, others: list[pods.Pod]) -> list[tuple[requests.PodRequest, str]]:

@@ -1,6 +1,7 @@
 """Gangs whose priority stands on their group alone: kube-scheduler would evict their pods for a less important gang's master."""
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from scheduler.cluster import world
 from scheduler.gang import decision_machine, preemptible_gangs
@@ -8,12 +9,19 @@ from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, names
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.snapshot import admissions
-from scheduler.workloads import holds
 
 
-def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> holds.Gated | None:
+class Held(NamedTuple):
+    """When to ask again about a member, and what it waits for."""
+
+    recheck_at: float
+    cause: Cause
+
+
+def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> Held | None:
     """Hold a gated member without devices that has capacity only in the place of such a gang.
 
     The hold has to be asked again: no pod of its gang changes when there is capacity.
@@ -27,7 +35,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     if not exposed:
         return None
     if ctx.known.awaits_labels(member.nodes):
-        return holds.Gated(now + patience.LOOK_S, f"the labels of the nodes for pod {member.name}")
+        return Held(now + patience.LOOK_S, Cause.of("NodeLabelsPending", pod=member.name))
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
     leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.in_pods for each in exposed)
     usable = admissions.admitted(fleet, member.nodes).both & machine.snapshot.up
@@ -41,11 +49,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     other = next((name for name in hit if name in theirs), "")
     if not other:
         return None
-    return holds.Gated(
-        now + patience.BEHIND_S,
-        f"room for pod {member.name}, which needs no devices; kube-scheduler would evict pods of the more important gang "
-        f"{other} for it, since their own priority is lower",
-    )
+    return Held(now + patience.BEHIND_S, Cause.of("MemberWouldPreempt", pod=member.name, victim=other))
 
 
 def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int) -> admissions.Mask:

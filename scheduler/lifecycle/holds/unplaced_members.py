@@ -14,6 +14,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import outranked_gangs
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs, names
+from scheduler.model.causes import Cause
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.placement import engine
@@ -43,7 +44,7 @@ def hold_for_late_pod(ctx: Context, gang: TrackedGang, workload: ObservedGang, n
     late = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
     newest = pods.newest_created(living) if late and names.THIS_POD not in late else ""
     left_s = ctx.seconds_until(newest, patience.BEHIND_S) if newest else 0.0
-    return holds.wait(workload, f"its {min(late)}", now + left_s) if left_s > 0 else None
+    return holds.wait(workload, Cause.of("LatePod", role=min(late)), now + left_s) if left_s > 0 else None
 
 
 def hold_while_member_would_preempt(
@@ -57,7 +58,7 @@ def hold_while_member_would_preempt(
         return None
     recheck_at = min(each.recheck_at for each in held)
     return (
-        holds.wait(workload, held[0].message, recheck_at, release=True)
+        holds.wait(workload, held[0].cause, recheck_at, release=True)
         if len(held) > spare
         else Verdict(workload, recheck_at)
     )
@@ -75,10 +76,10 @@ def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGa
             return verdict
     refused = [pod for pod in unplaced if NO_ROOM.match(pod.unbound) and not may_evict]
     if len(refused) > spare:
-        why = f"room for pod {refused[0].name}, which needs no devices; kube-scheduler says: {refused[0].unbound}"
+        why = Cause.of("MemberRefused", pod=refused[0].name, refusal=refused[0].unbound)
         return holds.wait(workload, why, release=True)
     left_s = _until_verdict_s(ctx, gang, [pod for pod in unplaced if not pod.unbound], now)
-    return holds.wait(workload, "nodes for its pods without devices", now + left_s) if left_s > 0 else None
+    return holds.wait(workload, Cause("MembersUnplaced"), now + left_s) if left_s > 0 else None
 
 
 def _living(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
@@ -119,12 +120,11 @@ def _beyond_evictions(
     if (news or hopeless) and ctx.awaits_labels(unplaced[0].nodes):
         if any(pod.gates for pod in unplaced):  # they keep it from starting, and lose their gates unless it is complete
             return Verdict(replace(workload, gang=replace(asked, preempts=False)), now + patience.LOOK_S)
-        return holds.wait(workload, "nodes for its pods without devices", now + patience.LOOK_S)
+        return holds.wait(workload, Cause("MembersUnplaced"), now + patience.LOOK_S)
     if len(hopeless) <= spare:
         return None
-    why = f"room for pod {hopeless[0].name}, which needs no devices; no eviction would make that"
-    refusal = hopeless[0].unbound and f"; kube-scheduler says: {hopeless[0].unbound}"
-    return holds.wait(workload, why + refusal, now + AGAIN_S, release=True)
+    why = Cause.of("MemberBeyondEvictions", pod=hopeless[0].name, refusal=hopeless[0].unbound)
+    return holds.wait(workload, why, now + AGAIN_S, release=True)
 
 
 def _wants(pod: pods.Pod) -> Hashable:

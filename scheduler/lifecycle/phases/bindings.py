@@ -22,6 +22,7 @@ from scheduler.lifecycle.views import (
 )
 from scheduler.lifecycle.views.scheduler_signs import is_refused
 from scheduler.model import gangs, names
+from scheduler.model.causes import Cause
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots
@@ -38,8 +39,6 @@ NOT_ALLOCATED = "cannot allocate all claims"
 
 RIVALS_S = 60.0
 """How often it is asked whether other gangs wait for the node of a pod that stays refused."""
-
-SLOW_VICTIMS = "the pods that leave for it have not ended, and other nodes have room now"
 
 
 def watch(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -98,7 +97,7 @@ class _Unbound:
         elif self._is_mirrored() and (nodeless := self._without_node()):
             yield from self._give_up(nodeless)
         elif slow := (yield from self._movable(self._behind_victims())):
-            yield from self._give_up(slow, SLOW_VICTIMS)
+            yield from self._give_up(slow, Cause("SlowVictims"))
         elif unserved := (yield from self._movable(self._unserved())):
             yield from self._give_up(unserved)
         else:
@@ -129,12 +128,12 @@ class _Unbound:
 
     # Causes to give up.
 
-    def _unattachable(self) -> dict[str, str]:
+    def _unattachable(self) -> dict[str, Cause]:
         """Return the pods, by UID, whose devices can't be attached, each with the reason."""
         known, space, lost = self.ctx.known, self.gang.workload.identity.namespace, {}
         for pod in unbound_pods.planned(self.gang, self.waiting):
-            why = unattached_devices.failure(known, space, pod)
-            lost[pod.uid] = why or (unattached_devices.taken_back(known, space, pod) if self._is_mirrored() else "")
+            why = unattached_devices.failed(known, space, pod)
+            lost[pod.uid] = why or (unattached_devices.timed_out(known, space, pod) if self._is_mirrored() else None)
         return {uid: why for uid, why in lost.items() if why}
 
     def _fails_to_bind(self) -> bool:
@@ -307,15 +306,15 @@ class _Unbound:
             ctx.refused.learn_displaced(gang, self.now)
         yield from transitions.drop_plan(ctx, gang)
         gang.waits()
-        yield Decide(events.BindFailed(gang.key, cause or pod.unbound))
-        yield Report(gang, Topic.DISPLACED, self.waiting, seconds=after_s, detail=cause)
+        yield Decide(events.BindFailed(gang.key, pod.unbound), cause)
+        yield Report(gang, Topic.DISPLACED, self.waiting, seconds=after_s, cause=cause)
         yield Requeue(gang)
 
-    def _give_up(self, late: set[str], cause: str = "", blames_nodes: bool = True) -> Step[None]:
+    def _give_up(self, late: set[str], cause: Cause | None = None, blames_nodes: bool = True) -> Step[None]:
         """Delete pods that were not bound in time, or can't be for a known cause, if their owner recreates them."""
         ctx, gang, asked, members = self.ctx, self.gang, self.gang.workload.gang, self.gang.pods
         waiting = [pod for pod in members if pod.uid in late]
-        report = Report(gang, Topic.BIND_TIMEOUT, waiting, seconds=self.now - self.binding.ungated_at, detail=cause)
+        report = Report(gang, Topic.BIND_TIMEOUT, waiting, seconds=self.now - self.binding.ungated_at, cause=cause)
         if asked is None or not asked.movable:
             yield from self._give_up_stranded(report)
             return

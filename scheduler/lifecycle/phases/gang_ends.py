@@ -10,6 +10,7 @@ from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import restarts
+from scheduler.model.causes import Cause
 from scheduler.workloads import identities, interfaces, operators, outlines, replacements, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
 
@@ -90,10 +91,10 @@ def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
         ctx.places.keep(gang.key, now, now + patience.OWNER_S)
 
 
-def report_reserved(ctx: Context, gang: TrackedGang, obstacle: str, now: float) -> Step[None]:
+def report_reserved(ctx: Context, gang: TrackedGang, obstacle: Cause, now: float) -> Step[None]:
     """Report after a while why devices are reserved for a gang and not given to its pods."""
     report_at = ctx.machine.held[gang.key].since + patience.SAY_S
-    yield Report(gang, Topic.RESERVED, detail=obstacle) if now >= report_at else WakeAt(gang, report_at)
+    yield Report(gang, Topic.RESERVED, cause=obstacle) if now >= report_at else WakeAt(gang, report_at)
 
 
 def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, since: float, now: float) -> Step[bool]:
@@ -106,7 +107,7 @@ def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, sin
         return False
     yield Postpone(gang, until if under_way else min(until, since + patience.REMAKE_S))
     if gang.placement is not None and all(pod.finished for pod in left):
-        yield from report_reserved(ctx, gang, "its pods have still to be made anew", now)
+        yield from report_reserved(ctx, gang, Cause("PodsNotRecreated"), now)
     return True
 
 

@@ -4,7 +4,7 @@ import math
 
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events
-from scheduler.lifecycle import actions, adoptions, gang_phases, patience, transitions
+from scheduler.lifecycle import adoptions, gang_phases, patience, transitions
 from scheduler.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import gang_ends, missing_pods, running_gangs
@@ -12,6 +12,7 @@ from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import queued_groups, used_quotas, volume_holders
 from scheduler.model import names
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 
 
@@ -50,8 +51,7 @@ def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if any(shared_claims.given_up(pod, ctx.known) for pod in gang.pods):
         yield WakeAt(gang, now + patience.SAY_S)  # its node may become schedulable again, which wakes no gang
     for key in holders_of_volumes(ctx).leaving(gang, now):
-        detail = f"{gang.key} needs its volume"
-        yield actions.request_eviction(ctx.registry.gangs[key], effects.Eviction.PREEMPTED, detail)
+        yield Decide(events.EvictionRequested(key, effects.Eviction.PREEMPTED), Cause.of("VolumeNeeded", gang=gang.key))
     if transitions.is_withdrawable(ctx, gang):
         yield from _leave_queue_if_idle(ctx, gang, since, now)
     yield from _report_in_time(ctx, gang, since, now)
@@ -130,11 +130,12 @@ def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -
 def _report(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not gang.reserver and gang_ends.is_stopped(ctx, gang.workload):
         yield missing_pods.end_report(ctx, gang)
-    elif used_quotas.shortage(ctx.view, gang.workload).text:
+    elif used_quotas.shortage(ctx.view, gang.workload).cause:
         yield WakeAt(gang, now + patience.SAY_S)  # a ResourceQuota changes with each pod, and so wakes no gang
         yield Report(gang, Topic.INCOMPLETE)
     elif queued_groups.is_held(gang.workload) and not ctx.overdue.any_of(gang.pods):
-        yield Report(gang, Topic.HELD_BY_KUEUE, detail=queued_groups.why(ctx, gang))
+        queued_groups.subscribe(ctx, gang)
+        yield Report(gang, Topic.HELD_BY_KUEUE)
     else:
         yield Report(gang, Topic.INCOMPLETE)
 

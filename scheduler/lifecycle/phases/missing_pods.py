@@ -108,7 +108,7 @@ def _report(ctx: Context, gang: TrackedGang, gap: _Gap, since: float, now: float
     elif _has_job_ended(ctx, gang.workload):
         yield Report(gang, Topic.JOB_ENDED)
     else:
-        if not gang.status.growth and used_quotas.shortage(ctx.view, gang.workload).text:
+        if not gang.status.growth and used_quotas.shortage(ctx.view, gang.workload).cause:
             yield WakeAt(gang, now + patience.SAY_S)
         yield Report(gang, Topic.PODS_MISSING, names=gap.lost, seconds=gap.reserved_s)
 

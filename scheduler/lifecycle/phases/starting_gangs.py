@@ -37,7 +37,7 @@ def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     ctx.registry.short.discard(gang.key)
     if ctx.machine.held[gang.key].gang != gang.workload.gang:
         yield from _exchange_reservation(ctx, gang, now)
-    elif obstacle := write_checks.obstacle(ctx.view, gang, ctx.compiled):
+    elif obstacle := write_checks.first_obstacle(ctx.view, gang, ctx.compiled):
         yield from gang_ends.report_reserved(ctx, gang, obstacle, now)
     elif unplaced_members.is_in_the_way(ctx, gang):
         yield from transitions.place_again(ctx, gang, now)

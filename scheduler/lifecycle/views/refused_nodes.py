@@ -16,6 +16,7 @@ from scheduler.common.apiserver import backoffs, timestamps
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import gang_views, storage_inputs
 from scheduler.model import gangs, requests
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 from scheduler.workloads.groups import batch_pod_groups
@@ -142,7 +143,7 @@ class RefusedNodes:
 
     def is_first_disorder(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
         """Note that pods without a pin were taken out of their order; return whether that is new: successors may fare alike."""
-        return self._rejected_again(f"{_key(gang.workload)} without pins", "", now) == 1
+        return self._rejected_again(f"{_key(gang.workload)}/unpinned", "", now) == 1
 
     def _rejected_again(self, key: str, node: Node, now: float) -> int:
         """Return how often in a row the kubelet of a node did not admit a pod of a gang; a long rest ends the row."""
@@ -206,30 +207,27 @@ class RefusedNodes:
         """Return whether a refusal still decides where the pods of a gang go."""
         return bool(self.closed(workload, now)) or self._is_apart(_key(workload), now)
 
-    def avoided(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[str, float]:
-        """Say which nodes are not tried for a gang, why and how long, and for which pod nobody is evicted for it.
+    def restrictions(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[tuple[Cause, ...], float]:
+        """Return which nodes are not tried for a gang, why and how long, and for which pod nobody is evicted for it.
 
         Also return when the first is tried again that a kubelet closed only once: until then no other nodes are asked for.
         """
         closed = self._closed_nodes.get(_key(workload), {})
         nodes = {name: closed[name] for name in self._closed(_key(workload), now)}
-        whys = (("the kubelet refused a pod", True), ("a pod was not bound there", False))
-        said = ""
-        for why, by_kubelet in whys:
-            until = [f"{name} until {node.reopens}" for name, node in nodes.items() if node.rejected is by_kubelet]
-            said += f"; not tried, since {why}: {', '.join(until)}" if until else ""
-        unmade = sorted({claim for node in nodes.values() if node.storage for claim in node.storage.unmade})
-        if unmade:
-            mends = "its Events say why, and a change of it or of its StorageClass ends this"
-            said += f"; the volume of PersistentVolumeClaim {unmade[0]} was not made: {mends}"
+        found = []
+        for by_kubelet in (True, False):
+            if until := tuple((name, node.reopens) for name, node in nodes.items() if node.rejected is by_kubelet):
+                found.append(Cause.of("NodesRefused", by_kubelet=by_kubelet, until=until))
+        if unmade := {claim for node in nodes.values() if node.storage for claim in node.storage.unmade}:
+            found.append(Cause.of("VolumeNotProvisioned", claim=min(unmade)))
         if self._is_apart(_key(workload), now):
-            until_then = self._apart[_key(workload)][1]
-            said += f"; its pods get nodes of their own until {until_then}, since some were not bound beside each other"
+            found.append(Cause.of("PodsKeptApart", until=self._apart[_key(workload)][1]))
         if self._spares_until(_key(workload)) > now:
-            said += "; nobody is evicted for it before it has had time to try the nodes again whose kubelets refused it"
+            found.append(Cause("NoPreemptionBeforeRetry"))
         if stalled := self._stalled_like(workload):
-            said += f"; nobody is evicted for it while pod {stalled.name} can't start: {stalled.stalled}"
-        return said, min((node.until for node in nodes.values() if node.rejected and not node.again), default=0.0)
+            found.append(Cause.of("NoPreemptionWhileStalled", pod=stalled.name, state=stalled.stalled))
+        first_tries = (node.until for node in nodes.values() if node.rejected and not node.again)
+        return tuple(found), min(first_tries, default=0.0)
 
     def opens_at(self, workload: observed_gangs.ObservedGang) -> float:
         """Return when the next node is open to a gang again, or its pods may share one; infinite for never."""

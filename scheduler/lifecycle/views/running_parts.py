@@ -117,7 +117,7 @@ def _closed_up(
         replace(member, rank=rank, role=name, number=member.written_rank)
         for rank, (member, name) in enumerate(zip(left, names, strict=True))
     )
-    return replace(workload, gang=gang, members=members, missing=0, waiting_for="", problem="")
+    return replace(workload, gang=gang, members=members, missing=0, waiting_for="", held=None, problem="")
 
 
 def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.Gang:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from scheduler.cluster import world
+from scheduler.model.causes import Cause
 from scheduler.objects import claims
 from scheduler.workloads import plans
 
@@ -18,20 +19,19 @@ def pending(known: world.World, namespace: str, planned: Iterable[plans.PlannedP
     return sorted(missing), sorted({name for several in missing.values() for name in several})
 
 
-def failure(known: world.World, namespace: str, pod: plans.PlannedPod) -> str:
-    """Say what a driver says of a device of a pod that it can't attach; "" for nothing."""
+def failed(known: world.World, namespace: str, pod: plans.PlannedPod) -> Cause | None:
+    """Return a device of a pod that its driver can't attach."""
     unattached = (device for claim in _claims(known, namespace, pod) for device in claim.unattached)
-    return next(
-        (f"{pod.node}/{each.device} can't be attached: {each.failure}" for each in unattached if each.failure), ""
-    )
+    first = next((each for each in unattached if each.failure), None)
+    return Cause.of("AttachFailed", node=pod.node, device=first.device, failure=first.failure) if first else None
 
 
-def taken_back(known: world.World, namespace: str, pod: plans.PlannedPod) -> str:
-    """Say which device of a pod kube-scheduler has taken back because it was not attached in time; "" for none."""
+def timed_out(known: world.World, namespace: str, pod: plans.PlannedPod) -> Cause | None:
+    """Return a device of a pod that kube-scheduler has deallocated because it was not attached in time."""
     freed = {claim.uid for claim in _claims(known, namespace, pod) if claim.rows is None}
     rows = (row for claim in pod.claims if claim.uid in freed for row in claim.rows)
     late = next((row.device for row in rows if "bindingConditions" in known.live.binding_conditions(row)), "")
-    return late and f"{pod.node}/{late} was not attached in time, and kube-scheduler took it back"
+    return Cause.of("AttachTimedOut", node=pod.node, device=late) if late else None
 
 
 def _claims(known: world.World, namespace: str, pod: plans.PlannedPod) -> Iterator[claims.Claim]:

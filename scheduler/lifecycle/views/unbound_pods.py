@@ -6,6 +6,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import unattached_devices
 from scheduler.model import node_admission
+from scheduler.model.causes import Cause
 from scheduler.objects import node_selection
 from scheduler.objects.pods import Pod
 from scheduler.workloads import plans, pod_quorums
@@ -39,19 +40,19 @@ def unprovisioned(ctx: Context, waiting: Sequence[Pod]) -> list[str]:
     return sorted("/".join(key) for key in used if key in claims and claims[key].selected and not claims[key].volume)
 
 
-def first_exclusion(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> str:
-    """Return why one of some pods can't start on its planned node any more; "" where all can."""
+def first_exclusion(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> Cause | None:
+    """Return why one of some pods can't start on its planned node any more."""
     nodes = {pod.uid: pod.node for pod in gang.planned_pods}
-    return next(filter(None, (exclusion(ctx, nodes.get(pod.uid, ""), pod.nodes) for pod in waiting)), "")
+    return next(filter(None, (exclusion(ctx, nodes.get(pod.uid, ""), pod.nodes) for pod in waiting)), None)
 
 
-def exclusion(ctx: Context, name: str, wanted: node_admission.Admission) -> str:
-    """Return that a node is unschedulable for a pod, or has lost a label that the pod selects; "" for neither."""
+def exclusion(ctx: Context, name: str, wanted: node_admission.Admission) -> Cause | None:
+    """Return that a node is unschedulable for a pod, or has lost a label that the pod selects."""
     if ctx.compiled.closes(name, wanted):
-        return f"{name} {ctx.compiled.closed[name]}"
+        return Cause.of("NodeUnschedulable", node=name, state=ctx.compiled.closed[name])
     node = ctx.known.live.node(name)
     labels = dict(node.labels if node else ())
     if node is None or node_selection.selects(node_selection.asked_by(wanted), name, labels):
-        return ""
+        return None
     unmet = [str(each) for each in wanted.selector if not node_selection.selects(((each,),), name, labels)]
-    return f"{name} does not have {', '.join(unmet)} any more" if unmet else f"{name} has left the pod's node affinity"
+    return Cause.of("NodeRelabeled", node=name, unmet=tuple(unmet))

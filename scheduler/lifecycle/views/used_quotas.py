@@ -12,7 +12,8 @@ from fractions import Fraction
 from scheduler.cluster import fleet, world
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.lifecycle.views import gang_views, running_parts
-from scheduler.model import names, quantities, reasons
+from scheduler.model import names, quantities
+from scheduler.model.causes import Cause
 from scheduler.model.claims import MAX_RESULTS
 from scheduler.objects import claims, device_classes, pods
 from scheduler.workloads import observed_gangs, operators, recognition, well_known
@@ -23,10 +24,10 @@ MEMORY = ("memory", "requests.memory")
 
 @dataclass(frozen=True, slots=True)
 class Shortage:
-    """The resource of which a quota has too little left, and the words for that; both are "" where all have room."""
+    """The resource of which a quota has too little left, and the figures; both are empty where all have room."""
 
     resource: str = ""
-    text: str = ""
+    cause: Cause | None = None
 
 
 def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Shortage:
@@ -46,7 +47,7 @@ def allowed_part(
     """
     if workload.complete or workload.problem or any(member.pod.place for member in workload.members):
         return None
-    if not (queued or shortage(view, workload).text):
+    if not (queued or shortage(view, workload).cause):
         return None
     seen = view.able(workload.identity, compiled) if any(view.unmade_claims(workload)) else workload
     if seen is None or seen.gang is None or any(recognition.foreign_gate(each.pod) for each in workload.members):
@@ -71,41 +72,25 @@ def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, 
     return any(taken.get(resource) for taken in (*map(_asked, living), *claimed))
 
 
-def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
-    """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
+def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Cause | None:
+    """Return a quota that certainly could not hold a gang even without others."""
     living = [member.pod for member in workload.members if not member.pod.gone]
     if not living:
-        return ""
+        return None
     taken = [_taken_at_least(view, pod) for pod in living]
     for name, resource, most, _ in _limits(_of_namespace(view.known, workload)):
         each = [amounts.get(resource, Fraction(0)) for amounts in taken]
         # Missing pods may be of another template, which asks for less.
         alike = resource in COUNTS or operators.of(workload.identity).uniform
         if sum(each) + (workload.missing * min(each) if alike else 0) > quantities.parse(most):
-            size = reasons.counted(len(living) + workload.missing, "pod")
-            return (
-                f"ResourceQuota {name} is too small for the gang's {size}, even without others ({resource}: {most}); "
-                "raise it, or ask for less"
-            )
-    own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else ""
-    return own and f"{own}, and only the gang's own pods use it; raise it, or ask for less"
+            size = len(living) + workload.missing
+            return Cause.of("ResourceQuotaTooSmall", quota=name, size=size, resource=resource, hard=most)
+    own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else None
+    return own and Cause.of("ResourceQuotaUsedAlone", causes=(own,))
 
 
-def advice(view: gang_views.GangView, workload: observed_gangs.ObservedGang, full: Shortage, others: str = "") -> str:
-    """Say which quota is used up and what helps; `others` names gangs that wait with a part of it."""
-    if small := too_small(view, workload):
-        return small
-    every = view.known.indexed.in_namespace(workload.identity.namespace) if full.resource == "count/pods" else ()
-    finished = ", and pods that have finished count too" if any(pod.finished for pod in every) else ""
-    if others:
-        remedy = "raise it, or delete one of these gangs for a while"
-        return f"{full.text}, also by pods of {others}, which can't start either{finished}: {remedy}"
-    remedy = "delete these, raise it, or limit pods in its place" if finished else "raise it, or wait until others end"
-    return f"{full.text}{finished}; {remedy}"
-
-
-def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
-    """Yield each quota that does not count the devices of a gang although it is meant to, with what to do.
+def bypassed(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, Cause]]:
+    """Yield each quota that does not count the devices of a gang although it is meant to.
 
     A quota of an extended resource sees nothing of pods to which the webhook gives claims in its place.
     """
@@ -121,12 +106,8 @@ def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iter
         if own is None or name not in used or limited.intersection(device_classes.quota_resources(name, own.extended)):
             continue
         for quota in (quota for quota in quotas if f"requests.{resource}" in _hard(quota)):
-            where = "this ResourceQuota too" if _is_for_all(quota) else "a ResourceQuota without scopes"
-            yield (
-                quota,
-                f"requests.{resource} does not limit pods that Muster gives claims in the place of {resource}; limit "
-                f"{name}{device_classes.DEVICES} in {where}",
-            )
+            scoped = not _is_for_all(quota)
+            yield quota, Cause.of("ResourceQuotaBypassed", resource=resource, device_class=name, scoped=scoped)
 
 
 def _hard(quota: JsonObject) -> JsonObject:
@@ -139,15 +120,15 @@ def _is_for_all(quota: JsonObject) -> bool:
     return not (spec.get("scopes") or spec.get("scopeSelector"))
 
 
-def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> str:
-    """Say which quota has no room for another pod of a gang although no other pod counts in it; "" for none."""
+def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> Cause | None:
+    """Return a quota that has no room for another pod of a gang although no other pod counts in it."""
     staying = [_asked(pod) for pod in living if not pod.deleting]
     for name, resource, most, now in _limits(quotas):
         each, used = [amounts.get(resource, Fraction(0)) for amounts in staying], quantities.parse(now)
         least = min(each, default=Fraction(0))
         if least and sum(each) >= used > quantities.parse(most) - least:
             return _no_room(name, "pod", resource, now, most)
-    return ""
+    return None
 
 
 def for_pod(quotas: Iterable[JsonObject], pod: pods.Pod) -> Shortage:
@@ -172,8 +153,8 @@ def _first_shortage(quotas: Iterable[JsonObject], wanted: Iterable[Mapping[str, 
     return Shortage()
 
 
-def _no_room(name: str, what: str, resource: str, now: str, most: str) -> str:
-    return f"ResourceQuota {name} has no room for another {what} ({resource}: {now} of {most} used)"
+def _no_room(name: str, what: str, resource: str, now: str, most: str) -> Cause:
+    return Cause.of("ResourceQuotaFull", quota=name, what=what, resource=resource, used=now, hard=most)
 
 
 def _of_namespace(known: world.World, workload: observed_gangs.ObservedGang) -> list[JsonObject]:

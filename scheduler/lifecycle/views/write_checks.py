@@ -4,6 +4,7 @@ from scheduler.cluster import fleet
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import gang_views, held_devices
 from scheduler.model import node_admission, requests
+from scheduler.model.causes import Cause
 from scheduler.node_rules import label_rules, node_name
 from scheduler.snapshot import admissions
 from scheduler.workloads import plans
@@ -13,10 +14,12 @@ def writable(
     view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None
 ) -> bool:
     """Return whether all pods can still be placed."""
-    return bool(gang.workload.members) and not obstacle(view, gang, compiled)
+    return bool(gang.workload.members) and not first_obstacle(view, gang, compiled)
 
 
-def obstacle(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None) -> str:
+def first_obstacle(
+    view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None
+) -> Cause | None:
     """Return why the devices of a gang can't be written yet: a pod is about to go, or runs by another plan.
 
     Without a fleet, no pod counts as made with the node that was chosen for it.
@@ -31,12 +34,12 @@ def obstacle(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compile
     }
     for pod in (member.pod for member in gang.workload.members):
         if pod.deleting or pod.evicted:
-            return f"pod {pod.name} is being deleted"
+            return Cause.of("PodTerminating", pod=pod.name)
         if pod.node and pod.uid not in had:
-            return f"pod {pod.name} runs on {pod.node} without devices of this gang; delete it"
+            return Cause.of("PodBoundElsewhere", pod=pod.name, node=pod.node)
         if compiled is not None and pod.uid not in had and held_devices.unplugged(view.known, pod, compiled):
-            return f"pod {pod.name} was released for {pod.place}, where it can't start any more; delete it"
-    return ""
+            return Cause.of("PodStranded", pod=pod.name, node=pod.place)
+    return None
 
 
 def outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:

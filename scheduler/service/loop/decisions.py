@@ -24,6 +24,7 @@ from scheduler.lifecycle.views import gang_views, plan_members, scheduler_signs
 from scheduler.messages import (
     cause_finders,
     gang_messages,
+    overdue_messages,
     refusal_messages,
     reservation_answer,
     waits,
@@ -77,7 +78,7 @@ class Decisions(context.Context):
         self.idle: dict[str, tuple[snapshots.Grant, ...]] = {}
         self.budgets = budget_updates.BudgetUpdates(self)
         self.count_foreign_usage: Callable[[float], None] = lambda _: None
-        executor.overdue = lambda holders: "; ".join(self.overdue.clauses(holders))
+        executor.overdue = lambda holders: overdue_messages.describe(self.overdue, holders)
 
     def run(self, step: actions.Step[actions.Result], now: float) -> actions.Result:
         """Carry out the actions of a step, each before the step goes on, and return its result."""
@@ -175,9 +176,7 @@ class Decisions(context.Context):
             reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},
             idle=self.idle,
             cooldown_end=self._cooldown_end,
-            overdue=lambda asked: (
-                self.overdue.in_the_way(asked, self.compiled.topology) if asked else self.overdue.text()
-            ),
+            overdue=lambda asked: overdue_messages.in_the_way(self.overdue, asked, self.compiled.topology),
         )
 
     def update_idle(self) -> bool:

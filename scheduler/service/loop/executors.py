@@ -14,9 +14,16 @@ from scheduler.cluster import shared_claims
 from scheduler.common.apiserver import errors
 from scheduler.gang import effects
 from scheduler.lifecycle import patience, tracked_gangs
-from scheduler.lifecycle.views import occupied_devices, plan_members, scheduler_signs, used_quotas
-from scheduler.messages import gang_messages, job_advice, reservation_answer, share_advice
-from scheduler.model import names, reasons
+from scheduler.lifecycle.views import occupied_devices, plan_members, scheduler_signs
+from scheduler.messages import (
+    event_messages,
+    gang_messages,
+    job_advice,
+    reservation_answer,
+    resource_quotas,
+    share_advice,
+)
+from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import identities, observed_gangs, operators, plans
 from scheduler.workloads.groups import group_objects, task_minimums
@@ -29,9 +36,6 @@ from scheduler.writer import (
     observers,
     plan_writer,
 )
-
-NAMED = 3
-"""Pods that an Event names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -282,7 +286,7 @@ class Executor(gang_reports.GangReports):
             try:
                 await self.writer.pods.let_go(pod, avoided)
             except plan_writer.FAILED as error:
-                text = f"the pod keeps the gate {names.GATE}, which can't be taken off: {fenced_client.in_words(error)}"
+                text = event_messages.still_gated(fenced_client.in_words(error))
                 self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_NOT_BOUND, text)
                 self._still_gated.add(pod.uid)
                 await asyncio.sleep(patience.BEHIND_S)
@@ -325,10 +329,7 @@ class Executor(gang_reports.GangReports):
 
     def say_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
         """The pods of a PodGroup are no gang that Muster tracks, so the group and one pod get the Event."""
-        text = (
-            f"the required level of {group.where} holds only for pods with devices that Muster plans, "
-            f"so not for pod {pod.name} and its like; keep these together by a required pod affinity"
-        )
+        text = event_messages.without_level(group, pod)
         own = group.reference
         for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
@@ -350,7 +351,7 @@ class Executor(gang_reports.GangReports):
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
         """Have pods look as the API server made them."""
         for pod in waiting:
-            self._show(pod, "SchedulingGated", "Scheduling is blocked due to non-empty scheduling gates")
+            self._show(pod, "SchedulingGated", event_messages.GATED)
 
     def keep_gated(self, pod: pods.Pod, why: str) -> None:
         """Say why a pod keeps its gate that is of no gang with a status."""
@@ -413,21 +414,15 @@ class Executor(gang_reports.GangReports):
 
     def replace(self, gang: tracked_gangs.TrackedGang, lost: Sequence[pods.Pod]) -> None:
         """Have some pods of a gang deleted whose nodes are gone, or can start nothing new; the others run on."""
-        nodes = ", ".join(sorted({pod.place or "a node that is gone" for pod in lost}))
-        count = gang_messages.deleted(gang, lost)
         left = all(self.known.live.node(pod.place) is None for pod in lost)
-        unmade = gang_messages.ONE_NOT_REMADE if len(lost) == 1 else gang_messages.NOT_REMADE
-        follows = gang_messages.where(gang) if any(pod.owner.uid for pod in lost) else unmade
-        text = f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {follows}"
+        text = event_messages.replaced(gang, lost, left)
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.NODE_REMOVED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.ALONE))
 
     def replace_driverless(self, gang: tracked_gangs.TrackedGang, stuck: list[pods.Pod]) -> None:
         """Have bound pods of a gang deleted whose driver has gone before they started; the others run on."""
-        nodes = ", ".join(sorted({pod.node for pod in stuck}))
-        why = f"{gang_messages.NO_DRIVER} {nodes}, so no pod with claims can start there"
-        text = f"{gang_messages.deleted(gang, stuck)}, to be made anew: {why}"
+        text = event_messages.driverless(gang, stuck)
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.DEVICE_FAILED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(stuck, reason, evictors.DRIVERLESS))
@@ -440,18 +435,13 @@ class Executor(gang_reports.GangReports):
 
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         """Have pods deleted that a gang gives up for another one; the others run on."""
-        some = reasons.first([pod.name for pod in spare], NAMED)
-        text = f"pods above the minimum are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}"
+        text = event_messages.shrunk(gang, spare, reason)
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 
     def evict_subgroup(self, gang: tracked_gangs.TrackedGang, subgroup: str, rest: Sequence[pods.Pod]) -> None:
         """Have the pods deleted that are left of a subgroup; the others run on."""
-        some = reasons.first([pod.name for pod in rest], NAMED)
-        text = (
-            f"subgroup {subgroup} is below its minimum while other gangs wait, so its pods are deleted ({some}); "
-            "it joins again when it has its pods and room for them"
-        )
+        text = event_messages.stale_subgroup(subgroup, rest)
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"evict {subgroup} of {gang.key}", self.evictor.evict(rest, task_minimums.STALE, evictors.REST))
 
@@ -475,7 +465,7 @@ class Executor(gang_reports.GangReports):
         for job, text in job_advice.lacking(self.known, gang.pods):
             subject = kubernetes_events.Subject.owner(gang.workload.identity.namespace, job)
             self.recorder.record(subject, kubernetes_events.Reason.EVICTIONS_COUNT, text)
-        for quota, text in used_quotas.passed_by(self.known, gang.workload):
+        for quota, text in resource_quotas.passed_by(self.known, gang.workload):
             space, metadata = gang.workload.identity.namespace, quota["metadata"]
             subject = kubernetes_events.Subject("v1", "ResourceQuota", space, metadata["name"], metadata["uid"])
             self.recorder.record(subject, kubernetes_events.Reason.QUOTA_NOT_APPLIED, text)

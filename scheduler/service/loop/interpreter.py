@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, assert_never
 
 from scheduler.claims import needs
-from scheduler.gang import effects
+from scheduler.gang import effects, events
 from scheduler.lifecycle import actions, outcomes
 from scheduler.lifecycle.actions import Condition, Task
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.messages import gang_messages, report_messages, reservation_answer
+from scheduler.messages import gang_messages, report_messages, reservation_answer, step_messages
 from scheduler.model import names
 from scheduler.service.loop.executors import Executor
 from scheduler.writer import evictors
@@ -53,7 +54,10 @@ def perform(core: Decisions, action: actions.Action, now: float) -> None:
                 registry.look_for(gang, at)
         case actions.Do(task, gang):
             _do(core, task, gang, now)
-        case actions.Decide(event):
+        case actions.Decide(event, why):
+            if why:
+                assert isinstance(event, events.BindFailed | events.EvictionRequested)
+                event = replace(event, detail=step_messages.text(why))
             core.decide(event, now)
         case Report():
             _report(core, action)
@@ -75,8 +79,8 @@ def perform(core: Decisions, action: actions.Action, now: float) -> None:
         case actions.EvictPods():
             _evict_pods(executor, action)
         case actions.GiveUp(cause, only):
-            why = report_messages.describe(core, cause)
-            perform(core, actions.request_eviction(cause.gang, effects.Eviction.NOT_BOUND, why, only), now)
+            detail = report_messages.describe(core, cause)
+            perform(core, actions.request_eviction(cause.gang, effects.Eviction.NOT_BOUND, detail, only), now)
         case actions.Ungate(pod, avoided):
             executor.let_go(pod, avoided)
         case actions.Unplan(pod):
@@ -156,7 +160,7 @@ def _report(core: Decisions, report: Report) -> None:
         case Topic.RESERVED_FOR_KUEUE:
             executor.reserved(gang)
         case Topic.RESERVATION_EXPIRED:
-            core.answer(gang, reservation_answer.Wait("the pods did not come in time; the devices went back"))
+            core.answer(gang, reservation_answer.Wait(reservation_answer.EXPIRED))
         case Topic.EVICTED:
             executor.reword(gang.promised, reservation_answer.EVICTED)
         case Topic.DEVICE_CONFLICT:
@@ -196,14 +200,15 @@ def _evict_pods(executor: Executor, action: actions.EvictPods) -> None:
 
 
 def _set_condition(executor: Executor, action: actions.SetCondition) -> None:
+    detail = action.detail or step_messages.text(action.cause)
     match action.condition:
         case Condition.GATED:
             executor.mark_gated(action.pods)
         case Condition.NO_NODE | Condition.NO_NODES:
-            executor.mark_unschedulable(action.pods, action.detail, alone=action.condition is Condition.NO_NODE)
+            executor.mark_unschedulable(action.pods, detail, alone=action.condition is Condition.NO_NODE)
         case Condition.HELD:
             for pod in action.pods:
-                executor.keep_gated(pod, action.detail)
+                executor.keep_gated(pod, detail)
         case Condition.ASKED_AGAIN:
             for pod in action.pods:
                 executor.ask_again(pod)

@@ -1,25 +1,20 @@
 """Takes the requests of Kueue's admission check, answers them, and reports what their gangs wait for."""
 
 import math
-from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import mirror
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.kueue import unannotated_pods
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions
-from scheduler.lifecycle.views import queued_groups
-from scheduler.messages import gang_messages, refusal_messages, reservation_answer
+from scheduler.messages import gang_messages, kueue_messages, refusal_messages, reservation_answer
 from scheduler.model import names
-from scheduler.objects import kueue, pods
+from scheduler.objects import kueue
 from scheduler.service.loop import capacity_offers, decisions, gang_updates
 from scheduler.workloads import identities, observed_gangs, operators
 
 ASKS_AGAIN_S = 60.0
 """Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
-
-LACKS_PODS = "WaitingForReplacementPods"
-"""The condition of the Workload of a pod group that has lost pods."""
 
 
 @dataclass(slots=True, eq=False)
@@ -60,7 +55,7 @@ class ReservationRequests:
         """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
         if change.kind != kueue.WORKLOADS:
             return
-        before, after = (each and queued_groups.state(each) for each in (change.before, change.after))
+        before, after = (each and kueue_messages.state(each) for each in (change.before, change.after))
         if before != after:
             for key in self.core.told_of_workloads.pop(change.key, ()):
                 if key in self.core.registry.gangs:
@@ -188,7 +183,7 @@ class ReservationRequests:
         if any(not (pod.deleting or pod.finished) for pod in members):
             return False
         workloads = self.core.known.store[kueue.WORKLOADS].values()
-        return any(each.uid == reserver and LACKS_PODS in each.true for each in workloads)
+        return any(each.uid == reserver and kueue.LACKS_PODS in each.true for each in workloads)
 
     def _say_kept(self, now: float) -> None:
         """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""
@@ -209,7 +204,7 @@ class ReservationRequests:
                 suspended = operators.of(gang.workload.identity).is_suspended(
                     gang.workload.identity, self.core.view.objects
                 )
-                self._say_obstacle(gang, _held_by(members, workloads.get(gang.reserver), suspended), now)
+                self._say_obstacle(gang, kueue_messages.held_by(members, workloads.get(gang.reserver), suspended), now)
 
     def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:
         """Give back what is kept for pods that have come as no gang; return whether they have."""
@@ -282,35 +277,6 @@ class ReservationRequests:
 
 def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:
     return identities.base(gang.workload.identity).key != identities.base(workload.identity).key
-
-
-def _held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
-    """Say who keeps the pods from their devices: Kueue removes only its own gates, and makes no pods."""
-    living = [pod for pod in members if not (pod.deleting or pod.finished)]
-    for pod in living:
-        for gate in pod.gates:
-            if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
-                return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
-    if not living and workload is not None and workload.unclaimed and not suspended:
-        return f"no job has named the Workload yet ({kueue.PREBUILT}), or Kueue has still to notice that"
-    if not living and workload is not None and workload.admitted:
-        if LACKS_PODS in workload.true:
-            return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
-        why = "; if none come, look for Events FailedCreate or JobCreationFailed in the namespace, or at the status of its job"
-        if suspended:
-            why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log"
-        return f"its pods have still to be made{why}"
-    if living and all(gate == names.GATE for pod in living for gate in pod.gates):
-        return "some of its pods or their claims have still to be made"
-    awaited = _pending_checks(workload)
-    return f"its pods have still to be started by Kueue{awaited and f': the Workload {awaited}'}"
-
-
-def _pending_checks(workload: kueue.Workload | None) -> str:
-    """Say for which checks a Workload with quota waits; "" while none is ready, since Muster's answer is on its way."""
-    if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
-        return ""
-    return queued_groups.state(workload)
 
 
 def _asks_otherwise(before: kueue.Workload, after: kueue.Workload) -> bool:

@@ -9,9 +9,10 @@ from dataclasses import dataclass, field, replace
 
 import structlog
 
-from scheduler.cluster import double_allocation, foreign_usage, ownership, world
+from scheduler.cluster import double_allocation, foreign_usage, world
 from scheduler.gang import events
-from scheduler.model import devices, reasons
+from scheduler.messages import event_messages
+from scheduler.model import devices
 from scheduler.model.claims import DRIVER, Partition, partitions_of
 from scheduler.objects import claims
 from scheduler.snapshot import snapshots
@@ -21,11 +22,6 @@ RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str
 
 NODES_NAMED = 8
 """Nodes with devices that are not owned get an Event, so many of them; the log has the number of all."""
-
-REMEDY = (
-    "apply deploy/scheduler/ownership.yaml, or have the driver publish the taint; "
-    "docs/ownership.md says what protects devices on servers without device taints"
-)
 
 log = structlog.get_logger()
 
@@ -84,13 +80,14 @@ class Verifier:
         before, self.unowned = self.unowned, {node: own for node, own in missing if node in published}
         fresh = [node for node in self.unowned if node not in before]
         if fresh:
-            log.warning("devices without the ownership taint", nodes=len(self.unowned), first=fresh[0], remedy=REMEDY)
-        for node in fresh[:NODES_NAMED] if not before else ():
-            own = self.unowned[node]
-            text = (
-                f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} "
-                f"the taint {ownership.TAINT}: any pod may take them; {REMEDY}"
+            log.warning(
+                "devices without the ownership taint",
+                nodes=len(self.unowned),
+                first=fresh[0],
+                remedy=event_messages.REMEDY,
             )
+        for node in fresh[:NODES_NAMED] if not before else ():
+            text = event_messages.unowned(self.unowned[node])
             self.record(
                 kubernetes_events.Subject("v1", "Node", "", node, node), kubernetes_events.Reason.DEVICE_NOT_OWNED, text
             )
@@ -119,7 +116,7 @@ class Verifier:
     def _report(self, conflict: double_allocation.Conflict, held: Iterable[claims.Claim]) -> None:
         self.conflicts += 1
         log.error("a device is given out twice", device=conflict.device, claims=conflict.claims, why=conflict.why)
-        text = f"device {conflict.device} is given out twice, to {', '.join(conflict.claims)}: {conflict.why}; {CURE}"
+        text = event_messages.given_twice(conflict)
         for claim in held:
             if claim.key in conflict.claims:
                 self.record(kubernetes_events.Subject.claim(claim), kubernetes_events.Reason.DEVICE_CONFLICT, text)
@@ -132,9 +129,6 @@ class Verifier:
             pod = self.known.pod(key)
             if pod is not None and not pod.gone:
                 yield kubernetes_events.Subject.pod(pod)
-
-
-CURE = "delete one of the pods; the driver serves only the claim that was prepared first"
 
 
 def _within(claim: claims.Claim, pool: str) -> claims.Claim:

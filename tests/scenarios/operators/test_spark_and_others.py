@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle.views import queued_groups
+from scheduler.messages import kueue_messages
 from scheduler.model import levels, names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
@@ -450,4 +450,4 @@ def test_only_a_workload_that_kueue_has_judged_is_said_to_tell_why(queue, condit
     status = {"conditions": [{"type": kind, "status": "False"} for kind in conditions]}
     metadata = {"namespace": "default", "name": "w", "uid": "w"}
     item = {"metadata": metadata, "spec": {"podSets": [], "queueName": queue}, "status": status}
-    assert words in queued_groups.state(kueue.read_workload(item))
+    assert words in kueue_messages.state(kueue.read_workload(item))

@@ -13,6 +13,7 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.lifecycle import overdue_pods
 from scheduler.lifecycle.holds import unplaced_members
 from scheduler.lifecycle.views import refused_nodes
+from scheduler.messages import step_messages
 from scheduler.model import names
 from scheduler.service.loop import usage_updates
 from scheduler.workloads import plans
@@ -253,8 +254,8 @@ def test_a_node_that_rejects_each_pod_is_tried_less_and_less_often() -> None:
     for _ in range(7):
         refused.learn(SimpleNamespace(workload=workload, plan=plan), ["w"], now, refused_nodes.REJECTED_S)  # type: ignore[arg-type]
         pauses.append(refused.opens_at(workload) - now)  # type: ignore[arg-type]
-        said, tried_at = refused.avoided(workload, now)  # type: ignore[arg-type]
-        assert "n until 20" in said and bool(tried_at) is (len(pauses) == 1)
+        causes, tried_at = refused.restrictions(workload, now)  # type: ignore[arg-type]
+        assert "n until 20" in step_messages.text(causes[0]) and bool(tried_at) is (len(pauses) == 1)
         now += pauses[-1] + 3
     assert pauses == [60, 120, 240, 480, 960, 1800, 1800]
 

@@ -12,7 +12,7 @@ from scheduler.cluster import world
 from scheduler.gang import effects, events, queue_config
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import overdue_pods, patience
-from scheduler.messages import operator_advice, refusal_messages, wording
+from scheduler.messages import operator_advice, overdue_messages, refusal_messages, wording
 from scheduler.model import gangs, node_admission, reasons, requests
 from scheduler.objects import pods
 from scheduler.service.loop import capacity_offers
@@ -140,7 +140,9 @@ async def test_pods_that_do_not_end_are_named_with_the_way_out(
     await told(home, "waits", "pod default/stays should have ended", "devices: look at what its containers do")
     away = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
     await home.api.patch(f"/api/v1/nodes/{node}/status", {"status": away})
-    await told(home, "waits", f"node {node} does not answer", "kubectl delete pod --force", overdue_pods.OUT_OF_SERVICE)
+    await told(
+        home, "waits", f"node {node} does not answer", "kubectl delete pod --force", overdue_messages.OUT_OF_SERVICE
+    )
 
 
 async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster, tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ import pytest
 from scheduler.cluster import world
 from scheduler.common.apiserver import access, client, paths
 from scheduler.lifecycle.views import gang_views, used_quotas
+from scheduler.messages import resource_quotas
 from scheduler.objects import claims, device_classes, pods
 from scheduler.workloads import observed_gangs
 from tests.support import clocks, live, scenarios, statuses, towns, truths
@@ -35,11 +36,11 @@ def test_a_quota_without_room_for_another_pod_is_named(resource: str, used: str,
         status = {"hard": {resource: hard}, "used": {resource: used}}
         return {"metadata": {"name": "team"}, "spec": spec, "status": status}
 
-    said = used_quotas.for_pod([quota()], POD).text
+    said = resource_quotas.used_up(used_quotas.for_pod([quota()], POD))
     assert said == (
         f"ResourceQuota team has no room for another pod ({resource}: {used} of {hard} used)" if is_full else ""
     )
-    assert used_quotas.for_pod([quota(scopes=["BestEffort"])], POD).text == ""
+    assert resource_quotas.used_up(used_quotas.for_pod([quota(scopes=["BestEffort"])], POD)) == ""
 
 
 def test_a_quota_without_room_for_another_claim_is_named() -> None:
@@ -50,7 +51,9 @@ def test_a_quota_without_room_for_another_claim_is_named() -> None:
 
     def said(resource: str, hard: str) -> str:
         status = {"hard": {resource: hard}, "used": {resource: "4"}}
-        return used_quotas.for_claims([{"metadata": {"name": "team"}, "status": status}], [spec], classes).text
+        return resource_quotas.used_up(
+            used_quotas.for_claims([{"metadata": {"name": "team"}, "status": status}], [spec], classes)
+        )
 
     for resource in ("gpu.deviceclass.resource.k8s.io/devices", "requests.nvidia.com/gpu"):
         assert said(resource, "8") == ""
@@ -159,7 +162,7 @@ def test_each_pod_of_a_pod_group_counts_with_the_claims_that_it_does_not_share(i
     pod = replace(POD, group="g", claims=(pods.ClaimRef(name="devices", claim="", template="one"),))
     members = tuple(observed_gangs.Member(rank, "", rank, pod) for rank in range(2))
     workload = observed_gangs.ObservedGang(observed_gangs.Identity("ml", "g", "PodGroup"), pods.Owner(), None, members)
-    assert bool(used_quotas.too_small(gang_views.GangView(known), workload)) is not is_shared
+    assert bool(resource_quotas.too_small(gang_views.GangView(known), workload)) is not is_shared
 
 
 @pytest.mark.parametrize("has_claims", [False, True])
@@ -234,7 +237,7 @@ def test_claims_count_under_the_implicit_resource_only_of_a_class_with_an_extend
 
     def is_full(resource: str) -> bool:
         quota = {"metadata": {"name": "team"}, "status": {"hard": {resource: "0"}}}
-        return bool(used_quotas.for_claims([quota], [spec], classes).text)
+        return bool(resource_quotas.used_up(used_quotas.for_claims([quota], [spec], classes)))
 
     assert is_full("gpu.deviceclass.resource.k8s.io/devices")
     assert is_full("requests.deviceclass.resource.kubernetes.io/gpu") is bool(extended)

@@ -1,0 +1,81 @@
+"""The Events that the control loop records by itself: about pods that it deletes or can't ungate, and about devices."""
+
+from collections.abc import Sequence
+
+from scheduler.cluster import double_allocation, ownership
+from scheduler.gang import effects
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.messages import gang_messages
+from scheduler.model import names, reasons
+from scheduler.objects.pods import Pod
+from scheduler.workloads.groups import group_objects
+
+NAMED = 3
+"""Pods that an Event names."""
+
+GATED = "Scheduling is blocked due to non-empty scheduling gates"
+"""What the API server writes in the condition PodScheduled of a gated pod."""
+
+REMEDY = (
+    "apply deploy/scheduler/ownership.yaml, or have the driver publish the taint; "
+    "docs/ownership.md says what protects devices on servers without device taints"
+)
+
+CURE = "delete one of the pods; the driver serves only the claim that was prepared first"
+
+
+def still_gated(error: str) -> str:
+    """Say that the gate of a pod could not be removed."""
+    return f"the pod keeps the gate {names.GATE}, which can't be taken off: {error}"
+
+
+def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
+    """Say that nobody enforces the required level of a PodGroup."""
+    return (
+        f"the required level of {group.where} holds only for pods with devices that Muster plans, "
+        f"so not for pod {pod.name} and its like; keep these together by a required pod affinity"
+    )
+
+
+def replaced(gang: TrackedGang, lost: Sequence[Pod], left: bool) -> str:
+    """Say that pods are deleted whose nodes have `left` the cluster, or else are unschedulable."""
+    nodes = ", ".join(sorted({pod.place or "a node that is gone" for pod in lost}))
+    count = gang_messages.deleted(gang, lost)
+    unmade = gang_messages.ONE_NOT_REMADE if len(lost) == 1 else gang_messages.NOT_REMADE
+    follows = gang_messages.where(gang) if any(pod.owner.uid for pod in lost) else unmade
+    return f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {follows}"
+
+
+def driverless(gang: TrackedGang, stuck: Sequence[Pod]) -> str:
+    """Say that bound pods are deleted whose driver has gone before they started."""
+    nodes = ", ".join(sorted({pod.node for pod in stuck}))
+    why = f"{gang_messages.NO_DRIVER} {nodes}, so no pod with claims can start there"
+    return f"{gang_messages.deleted(gang, stuck)}, to be made anew: {why}"
+
+
+def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction) -> str:
+    """Say that a gang gives up pods for another one."""
+    some = reasons.first([pod.name for pod in spare], NAMED)
+    return f"pods above the minimum are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}"
+
+
+def stale_subgroup(subgroup: str, rest: Sequence[Pod]) -> str:
+    """Say that the remaining pods of a subgroup are deleted."""
+    some = reasons.first([pod.name for pod in rest], NAMED)
+    return (
+        f"subgroup {subgroup} is below its minimum while other gangs wait, so its pods are deleted ({some}); "
+        "it joins again when it has its pods and room for them"
+    )
+
+
+def unowned(own: Sequence[str]) -> str:
+    """Say which devices of a node lack the ownership taint."""
+    return (
+        f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} "
+        f"the taint {ownership.TAINT}: any pod may take them; {REMEDY}"
+    )
+
+
+def given_twice(conflict: double_allocation.Conflict) -> str:
+    """Say which claims have the same device."""
+    return f"device {conflict.device} is given out twice, to {', '.join(conflict.claims)}: {conflict.why}; {CURE}"

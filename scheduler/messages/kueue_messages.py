@@ -1,0 +1,69 @@
+"""What users read about a gang that waits for Kueue."""
+
+from collections.abc import Iterable
+
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import queued_groups
+from scheduler.model import names
+from scheduler.objects import kueue, pods
+
+
+def not_admitted(ctx: Context, gang: TrackedGang) -> str:
+    """Say what the Workload of a gang waits for whose pods have Kueue's gate; "" if unknown."""
+    if (key := queued_groups.workload_key(ctx, gang)) is None:
+        return ""
+    workload: kueue.Workload | None = ctx.known.store[kueue.WORKLOADS].get(key)
+    if workload is None:
+        return f"Workload {'/'.join(key)} does not exist, and Kueue admits no pod without one"
+    words = state(workload)
+    return words and f"Workload {workload.key} {words}"
+
+
+def state(workload: kueue.Workload) -> str:
+    """Say what keeps a Workload from being admitted; "" for nothing that lasts."""
+    if workload.deleting:
+        return "is being deleted"
+    if "Finished" in workload.true:
+        return "has finished"
+    if not workload.active:
+        return "is deactivated: Kueue admits it only when its spec.active is true again"
+    if not (workload.reserved or workload.queue):
+        return f"names no queue: give its job the label {kueue.GROUP}/queue-name"
+    if not (workload.reserved or workload.judged):
+        return (
+            f"has no quota, and Kueue has not said why: see whether Kueue runs, and has the LocalQueue {workload.queue}"
+        )
+    if not workload.reserved:
+        return "has no quota: its conditions say why"
+    pending = ", ".join(check.name for check in workload.checks if check.state != "Ready")
+    return f"has quota, and waits for its admission checks: {pending}" if pending and not workload.admitted else ""
+
+
+def held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
+    """Say who keeps the pods from their devices: Kueue removes only its own gates, and makes no pods."""
+    living = [pod for pod in members if not (pod.deleting or pod.finished)]
+    for pod in living:
+        for gate in pod.gates:
+            if gate != names.GATE and not gate.startswith(f"{kueue.GROUP}/"):
+                return f"the gate {gate} of pod {pod.name} has still to be taken away by its owner"
+    if not living and workload is not None and workload.unclaimed and not suspended:
+        return f"no job has named the Workload yet ({kueue.PREBUILT}), or Kueue has still to notice that"
+    if not living and workload is not None and workload.admitted:
+        if kueue.LACKS_PODS in workload.true:
+            return "its pods have to be made anew, by their owner or by hand: Kueue makes none"
+        why = "; if none come, look for Events FailedCreate or JobCreationFailed in the namespace, or at the status of its job"
+        if suspended:
+            why = ": Kueue has admitted the job and not resumed it yet; if that lasts, see Kueue's log"
+        return f"its pods have still to be made{why}"
+    if living and all(gate == names.GATE for pod in living for gate in pod.gates):
+        return "some of its pods or their claims have still to be made"
+    awaited = _pending_checks(workload)
+    return f"its pods have still to be started by Kueue{awaited and f': the Workload {awaited}'}"
+
+
+def _pending_checks(workload: kueue.Workload | None) -> str:
+    """Say for which checks a Workload with quota waits; "" while none is ready, since Muster's answer is on its way."""
+    if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
+        return ""
+    return state(workload)

@@ -1,0 +1,55 @@
+"""What users read about pods with devices that are being deleted and do not end, and what they can do."""
+
+from collections.abc import Iterable
+
+from scheduler.lifecycle.overdue_pods import OverduePods
+from scheduler.messages import wording
+from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
+from scheduler.objects import pods
+from scheduler.snapshot import topologies
+
+NAMED = 2
+"""Pods that a sentence names."""
+
+OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+
+
+def _overdue(pod: str, ends: str, causes: Iterable[Cause], awaited_until: str) -> str:
+    spares = f" (it was evicted to make room, and no other pod has to leave in its place before {awaited_until})"
+    keeps = f"pod {pod} should have ended at {ends} and keeps its devices"
+    return wording.describe(causes, keeps) + (awaited_until and spares)
+
+
+wording.define(PodOverdue=_overdue)
+wording.define(
+    ", ",
+    KubeletSilent="since node {node} does not answer: once that machine is certainly off, "
+    "kubectl delete pod --force ends it, or the taint " + OUT_OF_SERVICE + " on the node",
+)
+wording.define(
+    ": ",
+    KubeletLacksDriver="the kubelet needs their driver to end it, and none publishes them on node {node}; "
+    "start the driver there, or end the pod with kubectl delete pod --force",
+    PodHangs=lambda node, finalizers: (
+        f"look {'at its finalizers, and ' * finalizers}at what its containers do on node {node}"
+    ),
+)
+
+
+def describe(overdue: OverduePods, members: Iterable[pods.Pod] | None = None) -> str:
+    """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""
+    late = overdue.causes(members)
+    others = reasons.counted(len(late) - NAMED, "more pod does", "more pods do")
+    return wording.describe(late[:NAMED]) + f"; {others} not end either" * (len(late) > NAMED)
+
+
+def text(overdue: OverduePods, members: Iterable[pods.Pod] | None = None) -> str:
+    """Say the same after a semicolon."""
+    words = describe(overdue, members)
+    return words and f"; {words}"
+
+
+def in_the_way(overdue: OverduePods, gang: gangs.Gang | None, fleet: topologies.Topology) -> str:
+    """Say `text` of the pods on the nodes that a gang may choose, or on all nodes for None."""
+    return text(overdue, overdue.on_nodes_of(gang, fleet) if gang else None)

@@ -1,0 +1,93 @@
+"""The words for the causes that the holds and the steps of the life cycle give."""
+
+from collections.abc import Iterable
+
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.messages import wording
+from scheduler.model.causes import Cause
+from scheduler.model.reasons import counted
+
+
+def text(cause: Cause | None) -> str:
+    """Return the words for a cause; "" for none."""
+    return wording.describe([cause] if cause else [])
+
+
+def awaited(gang: TrackedGang) -> str:
+    """Say what an incomplete gang waits for."""
+    workload = gang.workload
+    return workload.waiting_for or text(workload.held) or counted(workload.missing, "more pod")
+
+
+def avoided(gang: TrackedGang) -> str:
+    """Say after a semicolon which nodes are not tried for a gang, and why nobody is evicted for it; "" for neither."""
+    return wording.suffix(gang.status.avoided)
+
+
+def _other_gangs(count: int, group: str) -> str:
+    return f"room for {counted(count, 'more pod')} of {group}, which are of other gangs"
+
+
+def _not_tried(by_kubelet: bool, until: Iterable[tuple[str, str]]) -> str:
+    why = "the kubelet refused a pod" if by_kubelet else "a pod was not bound there"
+    return f"not tried, since {why}: {', '.join(f'{node} until {time}' for node, time in until)}"
+
+
+# What a hold has a gang or a pod wait for.
+wording.define(
+    GroupBelowMinimum=lambda count, group: (
+        f"{counted(count, 'more pod')} of {group} that can start: the gang is below its minimum"
+    ),
+    GroupTooLarge=lambda causes, group: (
+        f"{wording.describe(causes)}: it can't hold the gangs that make the minimum of {group} together"
+    ),
+    LargerQuota="a larger quota of tenant {tenant}",
+    LargerFleet="a larger fleet",
+    GroupLacksCapacity=_other_gangs,
+    ReservedForGroup=lambda count, group: f"{_other_gangs(count, group)}; its own devices are kept",
+    LatePod="its {role}",
+    MembersUnplaced="nodes for its pods without devices",
+    MemberRefused="room for pod {pod}, which needs no devices; kube-scheduler says: {refusal}",
+    MemberBeyondEvictions=lambda pod, refusal: (
+        f"room for pod {pod}, which needs no devices; no eviction would make that"
+        + (refusal and f"; kube-scheduler says: {refusal}")
+    ),
+    MemberWouldPreempt="room for pod {pod}, which needs no devices; kube-scheduler would evict pods of the more "
+    "important gang {victim} for it, since their own priority is lower",
+    NodeLabelsPending="the labels of the nodes for pod {pod}",
+    PodHeld=lambda causes: f"It waits for {wording.describe(causes)}",
+)
+
+# What follows from earlier refusals of its pods.
+wording.define(
+    NodesRefused=_not_tried,
+    VolumeNotProvisioned="the volume of PersistentVolumeClaim {claim} was not made: "
+    "its Events say why, and a change of it or of its StorageClass ends this",
+    PodsKeptApart="its pods get nodes of their own until {until}, since some were not bound beside each other",
+    NoPreemptionBeforeRetry="nobody is evicted for it before it has had time to try the nodes again "
+    "whose kubelets refused it",
+    NoPreemptionWhileStalled="nobody is evicted for it while pod {pod} can't start: {state}",
+)
+
+# Why reserved devices are not given to its pods, or are taken back.
+wording.define(
+    PodsNotRecreated="its pods have still to be made anew",
+    PodTerminating="pod {pod} is being deleted",
+    PodBoundElsewhere="pod {pod} runs on {node} without devices of this gang; delete it",
+    PodStranded="pod {pod} was released for {node}, where it can't start any more; delete it",
+    PlacementOutdated="a pod was planned on which its places depend",
+    ReservedNodeChanged="node {node} has other labels or taints",
+    ReservedNodeClosed="node {node} {state}",
+    VolumeNeeded="{gang} needs its volume",
+)
+
+# Why ungated pods are not bound.
+wording.define(
+    NodeUnschedulable="{node} {state}",
+    NodeRelabeled=lambda node, unmet: (
+        f"{node} does not have {', '.join(unmet)} any more" if unmet else f"{node} has left the pod's node affinity"
+    ),
+    AttachFailed="{node}/{device} can't be attached: {failure}",
+    AttachTimedOut="{node}/{device} was not attached in time, and kube-scheduler took it back",
+    SlowVictims="the pods that leave for it have not ended, and other nodes have room now",
+)
