@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.claims import constraints, device_assignment, pod_requests
+from scheduler.claims import device_assignment, pod_requests
 from scheduler.claims.selectors import cel
 from scheduler.cluster import fleet
 from scheduler.model import causes, claims, levels, node_admission, requests
@@ -457,9 +457,8 @@ def test_rows_of_partitions_read_back(data: strategies.DataObject) -> None:
     assert [row.request for row in allocated] == ["m"] * len(held) + ["f"]
 
 
-def test_rows_are_checked_against_constraints_once_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rows_are_checked_against_constraints_once_more() -> None:
     wanted = spec(exactly("g", GPU, 2), constraints=[{"matchAttribute": "resource.kubernetes.io/numaNode"}])
-    monkeypatch.setattr(constraints, "check", lambda *_: None)
     assert [row.device for row in row_of(wanted, snapshots.Grant(0, 0b11, 1000))] == ["gpu-0", "gpu-1"]
     with pytest.raises(pod_requests.RequestError, match="gpu-0, gpu-7 of node h0 do not fulfil it"):
         row_of(wanted, snapshots.Grant(0, 0b10000001, 1000))

@@ -184,7 +184,7 @@ async def test_answers_of_filter_are_counted_by_how_many_nodes_are_left() -> Non
     face = server.Routes(lambda: None)
     deciding = given.decided(3)
     for names, gpus in ((["n-0", "n-1"], 1), (["n-0", "elsewhere"], 1), (["n-0"], 99), (["n-2"], 99)):
-        face._filter(deciding, given.body(names, gpus))
+        face.answer("filter", deciding, given.body(names, gpus))
     count = face.metrics.registry.get_sample_value
     verdicts = {word: count("muster_extender_verdicts_total", {"verdict": word}) for word in server.VERDICTS}
     assert verdicts == {"all": 1, "some": 1, "none": 2}

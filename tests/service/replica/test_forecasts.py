@@ -171,7 +171,7 @@ async def test_a_slow_forecast_is_not_said_of_a_gang_for_which_it_does_not_hold_
     machine = core(mode="quick")
     machine.handle(events.GangSubmitted(gang("long", 6, expected_s=7200.0)), 0)
     machine.handle(events.GangSubmitted(gang("next", 6)), 0)
-    tracked = types.SimpleNamespace(left=False, about=tracked_gangs.NO_FACTS)
+    tracked = types.SimpleNamespace(left=False, status=types.SimpleNamespace(about=tracked_gangs.NO_FACTS))
 
     class Slow(Worker):
         async def ask(self, *_: object) -> forecast_workers.Expectations:  # type: ignore[override]
@@ -180,7 +180,7 @@ async def test_a_slow_forecast_is_not_said_of_a_gang_for_which_it_does_not_hold_
                 machine.handle(events.GangSubmitted(gang("next", 6)), 2)
             else:
                 refusal = reasons.Rejection("next", reasons.Reason.CLOSED, causes=(causes.TOO_FEW_NODES,))
-                tracked.about = tracked_gangs.MessageFacts(refusal)
+                tracked.status.about = tracked_gangs.MessageFacts(refusal)
             return {"next": start_times.Expected(10, 20, 30)}
 
     loop = types.SimpleNamespace(
