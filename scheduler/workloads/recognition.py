@@ -11,8 +11,9 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
+from scheduler.claims import needs
 from scheduler.common import bad_input
-from scheduler.model import names, reasons, requests
+from scheduler.model import annotations, names, reasons, requests
 from scheduler.objects import pods
 from scheduler.workloads import (
     follower_templates,
@@ -203,7 +204,15 @@ def _workload(
             return replace(bare, waiting_for=_gate_of(held[0]))
         return _failed(bare, problem)
     except ValueError as problem:
-        return replace(_failed(bare, problem), problem=f"{outline.where}: {problem}")
+        named = any(path.startswith(outline.where) for path in _paths(problem))
+        return replace(_failed(bare, problem), problem=str(problem) if named else f"{outline.where}: {problem}")
+
+
+def _paths(error: ValueError) -> list[str]:
+    """Return the objects, or the fields in them, that an error names."""
+    if isinstance(error, annotations.Contradiction):
+        return [fault.file for fault in error.faults]
+    return [error.where] if isinstance(error, needs.RequestError) else []
 
 
 def _failed(bare: observed_gangs.ObservedGang, error: ValueError) -> observed_gangs.ObservedGang:

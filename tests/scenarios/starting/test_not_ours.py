@@ -338,3 +338,9 @@ async def known(home: live.Cluster, name: str) -> Any:
     assert home.scheduler and home.scheduler.loop
     pod = home.scheduler.loop.known.pod(("default", name))
     return pod if pod is not None and pod.claims[0].claim else None
+
+
+async def test_a_contradiction_names_its_gang_once(home: live.Cluster) -> None:
+    await home.start()
+    await home.create(*(live.pod(f"w-{rank}", "train", 2, "one", min_member="3") for rank in range(2)))
+    await refused(home, "w-0", "GangInvalid: gang default/train, field metadata.annotations")
