@@ -21,6 +21,8 @@ from tests.testbed.machine import networks, ports
 from tests.testbed.parts import kubeconfig, sites
 
 READY_S = patient(20)
+ADMISSION_PLUGINS = ("NodeRestriction", "ExtendedResourceToleration")
+"""Beside the default ones, as the managed control planes of the clouds have them."""
 USERS = {  # user: groups, as kubeadm gives them
     "admin": "system:masters",
     "system:kube-controller-manager": "",
@@ -86,7 +88,7 @@ class ControlPlane:
         argv += [f"--kubelet-client-certificate={kubelet.cert}", f"--kubelet-client-key={kubelet.key}"]
         argv += [f"--kubelet-certificate-authority={self.authority.ca}"]
         argv += ["--kubelet-preferred-address-types=InternalIP,Hostname"]
-        argv += ["--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction"]
+        argv += ["--authorization-mode=Node,RBAC", f"--enable-admission-plugins={','.join(ADMISSION_PLUGINS)}"]
         argv += ["--service-account-issuer=https://kubernetes.default.svc", "--allow-privileged=true"]
         argv += [f"--service-account-key-file={accounts.cert}", f"--service-account-signing-key-file={accounts.key}"]
         argv += ["--service-cluster-ip-range=10.96.0.0/16", "--max-requests-inflight=3000"]
