@@ -8,7 +8,13 @@ GATE = "muster.dev/placement"
 """Scheduling gate of pods that wait for their gang's plan."""
 
 MANAGED = "muster.dev/managed"
-"""Namespace label; "true" lets the webhook gate the pods with claims on our devices."""
+"""Namespace label; "true" lets the webhook gate the pods that ask for accelerators."""
+
+DEVICE_PLUGIN = "muster.dev/device-plugin"
+"""Label of a managed namespace; with "true" its pods keep the extended resources that become claims elsewhere."""
+
+MACHINE_MODEL = "muster.dev/machine-model"
+"""Label by which an administrator names the machine model of a device plugin's node, such as ``hgx-h100``."""
 
 # What users write on pods, pod templates or the workload object; see docs/workloads.md.
 GANG_NAME = "muster.dev/gang-name"

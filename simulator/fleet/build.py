@@ -9,9 +9,8 @@ import networkx as nx
 
 from scheduler.common import document
 from scheduler.model import fabrics, nodes
-from scheduler.model.machine_models import catalog
+from scheduler.model.machine_models import catalog, gpu_products
 from simulator.fleet import fleet_documents, machines
-from simulator.trace import gpu_products
 
 MAX_NODES = 100_000
 

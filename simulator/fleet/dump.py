@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from scheduler.model import fabrics, levels, nodes, quantities
-from scheduler.model.resource_slices import extended_resources, node_slices
-from simulator.fleet import fleet_documents, machines
+from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities
+from scheduler.model.resource_slices import node_slices
+from simulator.fleet import fleet_documents
 from simulator.trace import content
 from simulator.trace.formats import kubernetes
 
@@ -123,12 +123,15 @@ def _node(file: str, index: int, item: Item, devices: dict[str, list[nodes.NodeT
 
 def _extended(file: str, name: str, labels: Item, allocatable: Item) -> nodes.NodeTopology:
     """Return the GPUs of a node that has them as an extended resource."""
+    counts: dict[str, int] = {}
+    field = "status.allocatable"
     try:
-        count = int(quantities.parse(allocatable.get(extended_resources.GPU_RESOURCE, 0)))
-        machine = replace(extended_resources.machine(name, labels, count), labels=tuple(labels.items()))
-        return machines.known(machine)
+        for resource in filter(plugin_resources.is_accelerator, map(str, allocatable)):
+            field = f"status.allocatable.{resource}"
+            counts[resource] = int(quantities.parse(allocatable[resource]))
+        texts = {str(key): str(value) for key, value in labels.items()}
+        return plugin_resources.machine(name, texts, plugin_resources.physical_gpus(texts, counts))
     except ValueError as error:
-        field = f"status.allocatable.{extended_resources.GPU_RESOURCE}"
         raise fleet_documents.FleetError(f"node {name}: {error}", file=file, field=field) from error
 
 

@@ -3,9 +3,8 @@
 from dataclasses import replace
 
 from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
+from scheduler.model.machine_models import catalog, gpu_products
 from scheduler.snapshot import wiring
-from simulator.trace import gpu_products
 
 CLIQUE_LABEL = "nvidia.com/gpu.clique"
 

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field, replace
 
 from scheduler import policies
 from scheduler.model import fabrics, gangs, levels, node_admission, reasons
+from scheduler.model.machine_models import gpu_products
 from scheduler.placement import engine, placements, scorings
 from scheduler.snapshot import snapshots, topologies
 from simulator.planning.kueue import fleet_levels, objects
-from simulator.trace import gpu_products
 from simulator.trace.formats import kubernetes
 
 WHOLE = 1000

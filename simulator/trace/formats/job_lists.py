@@ -5,8 +5,8 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model.machine_models import catalog
-from simulator.trace import gpu_products, jobs, pods
+from scheduler.model.machine_models import catalog, gpu_products
+from simulator.trace import jobs, pods
 
 MAX_GPUS = 65_536
 MAX_SUBMIT_S = 4e9

@@ -14,7 +14,8 @@ from typing import Any
 import numpy as np
 
 from scheduler.model import gangs, quantities, requests
-from simulator.trace import gpu_products, jobs, pods
+from scheduler.model.machine_models import gpu_products
+from simulator.trace import jobs, pods
 from simulator.trace.formats import job_lists
 
 Item = Mapping[str, Any]

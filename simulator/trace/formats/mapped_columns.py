@@ -5,7 +5,8 @@ from collections.abc import Mapping
 import numpy as np
 import polars as pl
 
-from simulator.trace import cell_values, gpu_products, jobs, pods, tables, tres
+from scheduler.model.machine_models import gpu_products
+from simulator.trace import cell_values, jobs, pods, tables, tres
 from simulator.trace.formats import job_lists
 
 URGENCY = {"spot": 0, "be": 0, "low": 0, "normal": 0, "hp": 10, "high": 10}

@@ -14,8 +14,9 @@ import polars as pl
 import pydantic
 
 from scheduler.model import gangs, node_admission, requests
+from scheduler.model.machine_models import gpu_products
 from simulator import whole_files
-from simulator.trace import gpu_products, jobs, tables
+from simulator.trace import jobs, tables
 
 REQUIRED = ("name", "submit_s", "duration_s", "gpus")
 JOB_COLUMNS = ("name", "submit_s", "duration_s", "expected_s", "tenant", "priority")

@@ -11,7 +11,8 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from simulator.trace import cell_values, content, gpu_products, jobs, layouts, pods, tables, tres
+from scheduler.model.machine_models import gpu_products
+from simulator.trace import cell_values, content, jobs, layouts, pods, tables, tres
 from simulator.trace.formats import job_lists
 
 RESOURCES = ("alloctres", "reqtres", "allocgres", "reqgres")

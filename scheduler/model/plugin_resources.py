@@ -1,0 +1,187 @@
+"""The accelerators that device plugins advertise as extended resources, and a node's machine model from its labels.
+
+A device plugin tells only a number for each resource. Product, links and NVLink domain follow from the node's labels.
+
+References
+----------
+The labels of NVIDIA's GPU feature discovery, AMD's and Intel's node labellers and GKE; the instance types of AWS, Azure,
+Google Cloud and OCI.
+"""
+
+import functools
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from scheduler.model import devices, levels, names, nodes
+from scheduler.model.machine_models import catalog, gpu_models, gpu_products
+
+NVIDIA_GPU = "nvidia.com/gpu"
+
+WHOLE = (
+    NVIDIA_GPU,
+    "amd.com/gpu",
+    "gpu.intel.com/i915",
+    "gpu.intel.com/xe",
+    "habana.ai/gaudi",
+    "aws.amazon.com/neuron",
+    "aws.amazon.com/neurondevice",
+    "google.com/tpu",
+)
+"""Resources that count whole accelerators, unless the node's labels say that they count slices."""
+
+MIG = "nvidia.com/mig-"
+SHARED = ".shared"
+
+PARTS = r"nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore"
+"""Resources that count partitions, time slices or cores."""
+
+PATTERN = "|".join((*(name.replace(".", "[.]") for name in WHOLE), PARTS))
+"""All of them, in the syntax that Python and CEL share. NICs (EFA, RDMA) are not among them."""
+
+NVIDIA_PRODUCT = "nvidia.com/gpu.product"
+INSTANCE_TYPE = "node.kubernetes.io/instance-type"
+
+PRODUCT_LABELS = (
+    NVIDIA_PRODUCT,
+    "cloud.google.com/gke-accelerator",
+    "cloud.google.com/gke-tpu-accelerator",
+    "amd.com/gpu.product-name",
+    "gpu.intel.com/product",
+)
+
+INSTANCE_TYPES = (
+    (r"p4d\..*|a2-(high|mega)gpu-.*|standard_nd96asr_v4|bm\.gpu4\.8", gpu_models.A100_SXM4_40),
+    (r"p4de\..*|a2-ultragpu-.*|standard_nd96amsr_a100_v4|bm\.gpu\.a100-v2\.8", gpu_models.A100_SXM4_80),
+    (r"standard_nc\d+ads_a100_v4", gpu_models.A100_PCIE_80),
+    (r"p5\..*|a3-(high|mega|edge)gpu-.*|standard_nd96isr_h100_v5|bm\.gpu\.h100\.8", gpu_models.H100_SXM5_80),
+    (r"p5en?\..*|a3-ultragpu-.*|standard_nd96isr_h200_v5|bm\.gpu\.h200\.8", gpu_models.H200_SXM_141),
+    (r"p6-b200\..*|a4-highgpu-.*|bm\.gpu\.b200\.8", gpu_models.B200_SXM_180),
+    (r"p6e-gb200\..*|a4x-highgpu-.*|standard_nd128isr_ndr_gb200_v6|bm\.gpu\.gb200\.4", gpu_models.GB200_186),
+    (r"g6e\..*|bm\.gpu\.l40s\.4", gpu_models.L40S),
+    (r"g4dn\..*|standard_nc\d+as_t4_v3", gpu_models.T4),
+)
+"""The GPU product of cloud instance types, in lower case."""
+
+UNKNOWN = "unknown"
+"""The product of a node whose labels name none."""
+
+Labels = Mapping[str, str]
+Amounts = tuple[tuple[str, int], ...]
+
+
+@functools.lru_cache(maxsize=1024)
+def is_accelerator(resource: str) -> bool:
+    """Return whether an extended resource counts accelerators, or parts of them, that Muster plans.
+
+    >>> [is_accelerator(name) for name in ("amd.com/gpu", "nvidia.com/mig-1g.10gb", "vpc.amazonaws.com/efa")]
+    [True, True, False]
+    """
+    return re.fullmatch(PATTERN, resource) is not None
+
+
+def accelerators(amounts: Iterable[tuple[str, int]]) -> Amounts:
+    """Return the accelerators among the extended resources of a pod or node, without those of which it has none."""
+    return tuple((resource, count) for resource, count in amounts if count > 0 and is_accelerator(resource))
+
+
+def gpu_resource(labels: Labels, counts: Mapping[str, int]) -> str:
+    """Return the resource that counts the whole accelerators of a node; "" if it has only slices, or nothing."""
+    whole = (name for name in WHOLE if 0 < counts.get(name, 0) <= nodes.MAX_GPUS)
+    return next((name for name in whole if name != NVIDIA_GPU or not _is_sliced(labels, counts)), "")
+
+
+def physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
+    """Return how many whole accelerators a node has, also where it advertises them as time slices.
+
+    >>> physical_gpus({"nvidia.com/gpu.count": "8", "nvidia.com/gpu.replicas": "4"}, {"nvidia.com/gpu": 32})
+    8
+    """
+    count = labels.get("nvidia.com/gpu.count", "")
+    in_slices = counts.get(NVIDIA_GPU + SHARED) or (counts.get(NVIDIA_GPU) and _is_time_sliced(labels, counts))
+    if in_slices and count.isdecimal():
+        return int(count)
+    return next((counts[name] for name in WHOLE if counts.get(name, 0) > 0), 0)
+
+
+def _is_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
+    """Return whether ``nvidia.com/gpu`` counts time slices or MIG partitions."""
+    partitioned = "-MIG-" in labels.get(NVIDIA_PRODUCT, "") or "cloud.google.com/gke-gpu-partition-size" in labels
+    return partitioned or _is_time_sliced(labels, counts)
+
+
+def _is_time_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
+    replicas = labels.get("nvidia.com/gpu.replicas") or labels.get(
+        "cloud.google.com/gke-max-shared-clients-per-gpu", ""
+    )
+    return replicas.isdecimal() and int(replicas) > 1 and not counts.get(NVIDIA_GPU + SHARED)
+
+
+def product(labels: Labels) -> devices.GpuModel:
+    """Return the GPU model that the labels of a node name.
+
+    The administrator's label goes first, then GPU feature discovery, the instance type, and the labels of other vendors.
+    The instance type is more exact than GKE's label, which has one name for both sizes of the A100.
+    """
+    if (kind := labels.get(names.MACHINE_MODEL, "")) in catalog.KINDS:
+        return _template(kind).gpus[0].model
+    instance = "" if NVIDIA_PRODUCT in labels else labels.get(INSTANCE_TYPE, "").lower()
+    if by_type := next((model for pattern, model in INSTANCE_TYPES if re.fullmatch(pattern, instance)), None):
+        return by_type
+    named = next(filter(None, map(labels.get, PRODUCT_LABELS)), UNKNOWN)
+    return gpu_products.model(named) or devices.GpuModel(named, "Unknown", 0)
+
+
+def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:
+    """Return a node with so many GPUs, without CPU, memory and labels.
+
+    It has the links and NICs of the machine model that `names.MACHINE_MODEL` names, or else of the only one with these GPUs.
+    Without such a model it has none.
+
+    Raises
+    ------
+    ValueError
+        More GPUs than a node may have.
+
+    Examples
+    --------
+    >>> machine("a", {"node.kubernetes.io/instance-type": "p5.48xlarge"}, 8).machine, machine("a", {}, 2).machine
+    ('hgx-h100', 'extended-2xunknown')
+    """
+    if not gpus:
+        return nodes.NodeTopology(name, "cpu")
+    model, kind = product(labels), labels.get(names.MACHINE_MODEL, "")
+    if kind not in catalog.KINDS or len(_template(kind).gpus) != gpus:
+        kind = gpu_products.machine(model, gpus)
+    if not kind:
+        plain = tuple(devices.Gpu(index, model, f"{name}/{index}") for index in range(gpus))
+        prefix = "" if model.name in gpu_models.MODELS else "extended-"
+        return nodes.NodeTopology(name, f"{prefix}{gpus}x{model.name}", gpus=plain)
+    made = catalog.build(kind, name)
+    joined = tuple(replace(gpu, fabric_id=labels.get(levels.CLIQUE, "")) for gpu in made.gpus)
+    return replace(made, gpus=joined, labels=(), cpu_milli=0, memory_mib=0)
+
+
+@functools.cache
+def _template(kind: str) -> nodes.NodeTopology:
+    return catalog.build(kind, "template")
+
+
+def model_name(resource: str, product_name: str) -> str:
+    """Return what a scheduler's fleet calls the GPUs of a device plugin, so that only requests for its resource get them.
+
+    The form is fixed: decision logs have it.
+    """
+    return f"{resource}:{product_name}"
+
+
+@functools.lru_cache(maxsize=1024)
+def resource_of(model: str) -> str:
+    """Return the resource in a `model_name`; "" for the name of any other GPU model."""
+    resource, colon, _ = model.partition(":")
+    return resource if colon and resource in WHOLE else ""
+
+
+def is_plugin_node(node: nodes.NodeTopology) -> bool:
+    """Return whether the kubelet chooses the GPUs of a node: their indices are then only a way to count them."""
+    return bool(node.gpus and resource_of(node.gpus[0].model.name))
