@@ -4,6 +4,21 @@
 #
 # `helm test muster --namespace muster-system` then says whether everything is connected.
 
+# schedule: Muster places the gangs of the namespaces that you label.
+# observe: one read-only Deployment records GPU jobs and nodes for `kubectl muster report` (docs/observe.md). It has the
+#   image, resources, nodeSelector, affinity, tolerations and level-labels of `scheduler`.
+mode: schedule
+
+# The volume of mode=observe.
+record:
+  # auto: a PersistentVolumeClaim if a storage class is named or the cluster has a default one. Otherwise an emptyDir, which is
+  # lost with the pod.
+  persistent: auto
+  storageClass: ""
+  existingClaim: ""
+  # In whole Gi. The record takes up to an eighth of it; then the oldest jobs are dropped.
+  size: 1Gi
+
 image:
   # Where your images are: REGISTRY/muster-scheduler and REGISTRY/muster-dra-driver. Empty takes what the nodes have.
   registry: ""

@@ -141,7 +141,9 @@ def schema() -> dict[str, Any]:
     properties["scheduler"]["properties"]["decisions"]["properties"]["size"]["pattern"] = "^[1-9][0-9]*Gi$"
     choice = {"enum": ["auto", "true", "false", True, False]}
     properties |= {"gate": {"enum": ["webhook", "policy", "none"]}, "ownership": choice, "kueue": choice}
-    properties["openshift"] = choice
+    properties["openshift"] = properties["record"]["properties"]["persistent"] = choice
+    properties["record"]["properties"]["size"]["pattern"] = "^[1-9][0-9]*Gi$"
+    properties["mode"] = {"enum": ["schedule", "observe"]}
     properties["protect"] = {"enum": ["nothing", "explain", "all"]}
     properties["certificates"]["properties"]["source"] = {"enum": ["muster", "cert-manager", "secret"]}
     properties["extendedResources"] = {"type": "object", "additionalProperties": {"type": "string"}}

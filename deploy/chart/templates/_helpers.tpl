@@ -1,3 +1,11 @@
+{{/* Which programs the release has. Templates ask these, not `enabled`: mode=observe has the observer alone. */}}
+{{- define "muster.observes" }}{{ if eq (toString .Values.mode) "observe" }}yes{{ end }}{{ end }}
+{{- define "muster.schedules" }}{{ if and .Values.scheduler.enabled (not (include "muster.observes" .)) }}yes{{ end }}{{ end }}
+{{- define "muster.hasDriver" }}{{ if and .Values.driver.enabled (not (include "muster.observes" .)) }}yes{{ end }}{{ end }}
+
+{{/* Whether `leave` removes the driver. An upgrade to mode=observe does not know the values of the release before. */}}
+{{- define "muster.removesDriver" }}{{ if or .Values.driver.enabled (include "muster.observes" .) }}yes{{ end }}{{ end }}
+
 {{/* The name of an image: (list $ "muster-scheduler" "a whole reference, or nothing") */}}
 {{- define "muster.image" -}}
 {{- $top := index . 0 -}}
@@ -44,7 +52,7 @@ securityContext:
   runAsGroup: 65532
   fsGroup: 65532
   seccompProfile: {type: RuntimeDefault}
-{{- $asks := and (eq (index . 1) "doctor") $top.Values.kubeScheduler.enabled }}
+{{- $asks := and (eq (index . 1) "doctor") $top.Values.kubeScheduler.enabled (include "muster.schedules" $top) }}
 containers:
   - name: {{ index . 1 }}
     image: {{ include "muster.image" (list $top "muster-scheduler" $top.Values.scheduler.image) }}
@@ -54,7 +62,7 @@ containers:
       - {name: MUSTER_NAMESPACE, value: {{ $top.Release.Namespace }}}
       {{- if eq (index . 1) "leave" }}
       - {name: MUSTER_KEEP_OWNERSHIP, value: "true"}
-      - {name: MUSTER_REMOVE_DRIVER, value: {{ $top.Values.driver.enabled | quote }}}
+      - {name: MUSTER_REMOVE_DRIVER, value: {{ include "muster.removesDriver" $top | empty | not | quote }}}
       {{- end }}
       {{- if $asks }}
       - {name: MUSTER_EXTENDER_CERTIFICATES, value: /etc/muster}

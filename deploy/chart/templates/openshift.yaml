@@ -1,12 +1,13 @@
 {{- if include "muster.chosen" (list .Values.openshift (.Capabilities.APIVersions.Has "security.openshift.io/v1")) }}
 # OpenShift admits pods by constraints that their accounts may use: all but the driver run as a user of their own choice.
 {{- $accounts := dict }}
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 {{- $accounts = dict "muster-scheduler" "nonroot-v2" "muster-leave" "nonroot-v2" "muster-doctor" "nonroot-v2" }}
 {{- if .Values.kubeScheduler.enabled }}{{ $_ := set $accounts "muster-kube-scheduler" "nonroot-v2" }}{{ end }}
 {{- end }}
+{{- if include "muster.observes" . }}{{ $accounts = dict "muster-observer" "nonroot-v2" "muster-doctor" "nonroot-v2" }}{{ end }}
 {{- if (.Values.gateway).enabled }}{{ $_ := set $accounts "muster-gateway" "nonroot-v2" }}{{ end }}
-{{- if .Values.driver.enabled }}{{ $_ := set $accounts "muster-dra-driver" "privileged" }}{{ end }}
+{{- if include "muster.hasDriver" . }}{{ $_ := set $accounts "muster-dra-driver" "privileged" }}{{ end }}
 {{- range $account, $constraint := $accounts }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,3 +1,4 @@
+{{- if not (include "muster.observes" .) }}
 # GKE lets a namespace run pods of this priority only if a quota allows them. It limits nothing in practice.
 apiVersion: v1
 kind: ResourceQuota
@@ -9,3 +10,4 @@ spec:
   scopeSelector:
     matchExpressions:
       - {scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical]}
+{{- end }}

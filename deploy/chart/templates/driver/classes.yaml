@@ -1,4 +1,4 @@
-{{- if .Values.driver.enabled }}
+{{- if include "muster.hasDriver" . }}
 # NICs are devices of the same driver, so every class asks for the type.
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass

@@ -1,4 +1,4 @@
-{{- if .Values.driver.enabled }}
+{{- if include "muster.hasDriver" . }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -1,4 +1,4 @@
-{{- if and .Values.driver.enabled .Values.networkPolicy.enabled }}
+{{- if and (include "muster.hasDriver" .) .Values.networkPolicy.enabled }}
 # Metrics and probes, and nothing else. The kubelet reaches the driver by sockets.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

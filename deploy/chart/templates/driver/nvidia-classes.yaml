@@ -1,4 +1,4 @@
-{{- if and .Values.driver.enabled .Values.driver.nvidiaClasses }}
+{{- if and (include "muster.hasDriver" .) .Values.driver.nvidiaClasses }}
 # The names of NVIDIA's DRA driver for Muster's devices, so that claims written for that driver get them. Only for clusters in
 # which that driver serves no GPUs: it has classes of these names itself.
 apiVersion: resource.k8s.io/v1

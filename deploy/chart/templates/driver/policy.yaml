@@ -1,4 +1,4 @@
-{{- if .Values.driver.enabled }}
+{{- if include "muster.hasDriver" . }}
 # A driver's token may write slices of its own node and its own driver only. RBAC can't say that: it knows no node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

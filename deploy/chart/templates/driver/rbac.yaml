@@ -1,4 +1,4 @@
-{{- if .Values.driver.enabled }}
+{{- if include "muster.hasDriver" . }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

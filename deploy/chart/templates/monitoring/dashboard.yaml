@@ -1,4 +1,4 @@
-{{- if .Values.monitoring.dashboard }}
+{{- if and .Values.monitoring.dashboard (not (include "muster.observes" .)) }}
 {{- $tenants := .Files.Get "files/tenants-dashboard.yaml" | fromYamlArray }}
 {{- if (.Values.gateway).enabled }}
 {{- $tenants = concat $tenants (.Files.Get "files/gateway-dashboard.yaml" | fromYamlArray) }}

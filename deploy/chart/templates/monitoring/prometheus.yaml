@@ -1,5 +1,5 @@
 {{- if .Values.monitoring.operator }}
-{{- range $part, $enabled := dict "scheduler" .Values.scheduler.enabled "driver" .Values.driver.enabled "gateway" (.Values.gateway).enabled }}
+{{- range $part, $enabled := dict "scheduler" (include "muster.schedules" .) "driver" (include "muster.hasDriver" .) "gateway" (.Values.gateway).enabled }}
 {{- if $enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -41,7 +41,7 @@ spec:
     {{- end }}
 {{- end }}
 {{- end }}
-{{- if and .Values.scheduler.enabled (eq .Values.protect "all") }}
+{{- if and (include "muster.schedules" .) (eq .Values.protect "all") }}
 ---
 # Kubernetes fills it with a token that lasts as long as the account.
 apiVersion: v1

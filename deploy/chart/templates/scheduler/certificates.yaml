@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled (eq .Values.certificates.source "cert-manager") }}
+{{- if and (include "muster.schedules" .) (eq .Values.certificates.source "cert-manager") }}
 # Certificates by cert-manager: an authority of Muster's own, the server's certificate, and the one that kube-scheduler
 # shows. Nothing else may be signed by this authority: who has a client certificate of it may ask the extender.
 apiVersion: cert-manager.io/v1

@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -1,5 +1,5 @@
 {{- with .Values.scheduler.decisions }}
-{{- if and $.Values.scheduler.enabled .storageClass (not .existingClaim) }}
+{{- if and (include "muster.schedules" $) .storageClass (not .existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 {{- $port := .Values.scheduler.webhookPort | default 9444 }}
 apiVersion: apps/v1
 kind: Deployment

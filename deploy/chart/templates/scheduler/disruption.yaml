@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled .Values.scheduler.documents }}
+{{- if and (include "muster.schedules" .) .Values.scheduler.documents }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

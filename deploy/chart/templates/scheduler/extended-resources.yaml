@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled (or .Values.extendedResources (eq .Values.gate "webhook")) }}
+{{- if and (include "muster.schedules" .) (or .Values.extendedResources (eq .Values.gate "webhook")) }}
 {{- if eq .Values.gate "policy" }}{{ fail "extendedResources: only the webhook makes claims of them; set gate to webhook" }}{{ end }}
 # The webhook gives pods claims in the place of extended resources. The scheduler makes the templates of these claims.
 apiVersion: rbac.authorization.k8s.io/v1

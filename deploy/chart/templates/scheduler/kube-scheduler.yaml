@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled .Values.kubeScheduler.enabled }}
+{{- if and (include "muster.schedules" .) .Values.kubeScheduler.enabled }}
 {{- /* Argo CD may name a version without its last number, and vendors add to it. */}}
 {{- $version := semver .Capabilities.KubeVersion.Version }}
 {{- $tag := .Values.kubeScheduler.tag | default (printf "v%d.%d.%d" $version.Major $version.Minor $version.Patch) }}

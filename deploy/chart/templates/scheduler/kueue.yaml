@@ -1,5 +1,5 @@
 {{- $served := .Capabilities.APIVersions.Has "kueue.x-k8s.io/v1beta2/AdmissionCheck" }}
-{{- if and .Values.scheduler.enabled (include "muster.chosen" (list .Values.kueue $served)) }}
+{{- if and (include "muster.schedules" .) (include "muster.chosen" (list .Values.kueue $served)) }}
 {{- /* Whether Helm itself installs this: `helm template` looks nothing up, nor does Argo CD, which runs that. */}}
 {{- $release := lookup "v1" "Namespace" "" "default" }}
 {{- /* Queues keep a check that they name from being deleted, and Helm 3 creates no object twice: one that exists stays. */}}

@@ -1,7 +1,14 @@
-{{- if .Values.scheduler.enabled }}
-{{- $hook := dict "helm.sh/hook" "pre-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-# Before Muster is uninstalled: scheduler and driver stop, and no pod or queue waits for them afterwards. The ownership rules
-# are Helm's to delete.
+{{- $when := include "muster.schedules" . | empty | ternary "" "pre-delete" }}
+{{- if and (include "muster.observes" .) .Release.IsUpgrade }}
+{{- /* Only where a scheduler is being replaced, or nothing can be looked up: an observer's upgrades need no permission to write. */}}
+{{- if or (lookup "apps/v1" "Deployment" .Release.Namespace "muster-scheduler") (not (lookup "v1" "Namespace" "" "default")) }}
+{{- $when = "pre-upgrade" }}
+{{- end }}
+{{- end }}
+{{- if $when }}
+{{- $hook := dict "helm.sh/hook" $when "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+# Before Muster is uninstalled or goes back to observing: scheduler and driver stop, and no pod or queue waits for them
+# afterwards. The ownership rules are Helm's to delete.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -27,7 +34,7 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingadmissionpolicybindings, validatingadmissionpolicybindings]
     verbs: [list, delete]
-  {{- if .Values.driver.enabled }}
+  {{- if include "muster.removesDriver" . }}
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices]
     verbs: [list, delete]

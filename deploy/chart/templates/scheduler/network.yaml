@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled .Values.networkPolicy.enabled }}
+{{- if and (include "muster.schedules" .) .Values.networkPolicy.enabled }}
 # In: extender, webhook, probes, metrics. From where can't be said here: API server and kube-scheduler are on the host's
 # network, whose addresses each cluster has of its own. The extender's port asks for a certificate.
 # Out: the API server, names, a collector of traces at OTLP's port for HTTP, and Prometheus, where options name them.

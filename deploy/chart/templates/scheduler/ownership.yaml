@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 {{- $served := .Capabilities.APIVersions.Has "resource.k8s.io/v1/DeviceTaintRule" }}
 {{- /* Each rule by its name, with the devices that it selects. */}}
 {{- $rules := dict }}

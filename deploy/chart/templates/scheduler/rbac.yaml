@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if include "muster.schedules" . }}
 # Whether a reader's token is good, and what it may read.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

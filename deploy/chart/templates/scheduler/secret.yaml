@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled (eq .Values.certificates.source "muster") }}
+{{- if and (include "muster.schedules" .) (eq .Values.certificates.source "muster") }}
 # Empty: the scheduler fills it, renews what is in it, and has the API server trust it. It may do that to these two objects
 # only. A right to create can't be given for one name, so the Secret comes with the chart.
 apiVersion: v1

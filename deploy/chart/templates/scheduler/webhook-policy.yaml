@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled (eq .Values.gate "policy") }}
+{{- if and (include "muster.schedules" .) (eq .Values.gate "policy") }}
 # The gate without a webhook, for Kubernetes 1.36 and later: the API server itself gates pods in managed namespaces.
 #
 # It cannot look at claims, so it gates every pod with claims, and the scheduler takes the gate off those that are not

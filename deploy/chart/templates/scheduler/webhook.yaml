@@ -1,4 +1,4 @@
-{{- if and .Values.scheduler.enabled (eq .Values.gate "webhook") }}
+{{- if and (include "muster.schedules" .) (eq .Values.gate "webhook") }}
 # Pods that claim our devices in managed namespaces come into being with the gate muster.dev/placement.
 #
 #   kubectl label namespace ml muster.dev/managed=true

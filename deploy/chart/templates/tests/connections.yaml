@@ -1,4 +1,4 @@
-{{- if .Values.scheduler.enabled }}
+{{- if or (include "muster.schedules" .) (include "muster.observes" .) }}
 {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 apiVersion: v1
 kind: ServiceAccount
@@ -35,6 +35,12 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  {{- if include "muster.observes" . }}
+  # A check that is left from mode=schedule would stop its queues.
+  - apiGroups: [kueue.x-k8s.io]
+    resources: [admissionchecks]
+    verbs: [list]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -44,6 +50,7 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: muster-doctor}
 subjects:
   - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-doctor}
+{{- if include "muster.schedules" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -71,6 +78,7 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: muster-doctor}
 subjects:
   - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-doctor}
+{{- end }}
 ---
 apiVersion: v1
 kind: Pod

@@ -1,0 +1,43 @@
+{{- if include "muster.observes" . }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: muster-observer
+  namespace: {{ .Release.Namespace }}
+---
+# All that the observer may do. It writes nothing, and reads no Secret or ConfigMap.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: muster-observer
+rules:
+  # Nodes, jobs, and the tenants that namespaces name.
+  - apiGroups: [""]
+    resources: [nodes, pods, namespaces]
+    verbs: [list, watch]
+  # The devices of DRA drivers, and which of them pods ask for.
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceslices, deviceclasses, resourceclaims, resourceclaimtemplates]
+    verbs: [list, watch]
+  # What gangs are recognised by. The API server asks for the permission before it says that it has no such kind.
+  {{- include "muster.operatorRules" . | nindent 2 }}
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [list, watch]
+  # The priority that a PodGroup of Volcano or KAI names.
+  - apiGroups: [scheduling.k8s.io]
+    resources: [priorityclasses]
+    verbs: [list, watch]
+  # For how long jobs are suspended, and the levels of the topology.
+  - apiGroups: [kueue.x-k8s.io]
+    resources: [workloads, topologies]
+    verbs: [list, watch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: muster-observer
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: muster-observer}
+subjects:
+  - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-observer}
+{{- end }}
