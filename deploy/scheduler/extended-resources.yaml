@@ -1,9 +1,13 @@
-# The webhook gives pods claims in the place of extended resources. The scheduler makes the templates of these claims.
+# For pods that ask for extended resources, such as nvidia.com/gpu.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: muster-scheduler-extended-resources
 rules:
+  # Only its metrics say whether the API server gives such pods a toleration (ExtendedResourceToleration).
+  - nonResourceURLs: [/metrics]
+    verbs: [get]
+  # The webhook gives pods claims in their place. The scheduler makes the templates of these claims.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates]
     verbs: [create]

@@ -13,8 +13,8 @@ from scheduler.claims.needs import RequestError
 from scheduler.model import devices, levels, names, node_admission, requests
 from scheduler.model.claims import Partition
 from scheduler.model.resource_slices import extended_resources
-from scheduler.objects import device_classes, node_selection, pods
-from scheduler.objects.claims import Claim, Request, Spec
+from scheduler.objects import device_classes, extended_claims, node_selection, pods
+from scheduler.objects.claims import Claim, Request, Spec, read_spec
 
 Key = tuple[str, str]
 """Namespace and name, as `mirror` has it."""
@@ -38,6 +38,7 @@ def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Sp
     """Return what the claims of a pod ask for, by claim name, in the pod's order.
 
     A claim that the claim controller has not made yet is taken from its template, under the name of the pod's entry.
+    The templates that stand for extended resources need not exist: the leader makes them when a pod names them.
 
     Raises
     ------
@@ -51,6 +52,8 @@ def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Sp
             specs[ref.claim] = made.spec
         elif ref.template and (pod.namespace, ref.template) in templates:
             specs[ref.claim or ref.name] = templates[pod.namespace, ref.template]
+        elif (coming := extended_claims.template(ref.template)) is not None:
+            specs[ref.claim or ref.name] = read_spec(coming["spec"]["spec"])
         else:
             what = f"ResourceClaimTemplate {ref.template}" if ref.template else f"ResourceClaim {ref.claim}"
             raise RequestError(f"pod {pod.key}", f"spec.resourceClaims {ref.name}: there is no {what}", passing=True)

@@ -6,7 +6,7 @@ from typing import Any, Protocol
 from scheduler.cluster import gang_index, mirror
 from scheduler.cluster.indexes import pod_sets
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.objects import pods
+from scheduler.objects import pod_defaults, pods
 from scheduler.workloads import observed_gangs, operators, outlines, watched_kinds, well_known
 
 CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: "priorityclasses"}
@@ -20,6 +20,8 @@ class Sources(Protocol):
     gangs: gang_index.GangIndex
     indexed: pod_sets.PodSets
     with_quota: frozenset[str]
+
+    def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults: ...
 
 
 class MirroredObjects(outlines.Objects):
@@ -48,6 +50,10 @@ class MirroredObjects(outlines.Objects):
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
         return self._known.store["namespaces"].get(("", name)) or {}
+
+    def after_admission(self, namespace: str, template: JsonObject) -> JsonObject:
+        admitted: JsonObject = pod_defaults.applied(template, self._known.pod_defaults(namespace))
+        return admitted
 
     def ordinals(self, namespace: str, name: str) -> range | None:
         absent = range(0) if "statefulsets" in self._known.store.served else None

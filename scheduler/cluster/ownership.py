@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.claims import claim_drivers, needs, passthrough_requests
-from scheduler.cluster import ownership_rules, world
+from scheduler.cluster import claimed_resources, ownership_rules, world
 from scheduler.model import names
 from scheduler.model.claims import DRIVER
 from scheduler.model.resource_slices import extended_resources
@@ -163,17 +163,8 @@ def _missed(pod: pods.Pod, resource: str, known: world.World) -> device_classes.
 
 
 def class_of(resource: str, known: world.World) -> str:
-    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none.
-
-    No device plugin can offer the implicit name of a class. So a claim means the same while the class is still to come,
-    whichever driver it will be for. The names of NVIDIA's plugin need the option: its nodes may be scaled to zero.
-    """
-    if name := device_classes.implied(resource):
-        return "" if _ours(claims.Request(resource, name), known) is False else name
-    own = device_classes.of_resource(known.store["classes"].values(), resource)
-    if own is None or extended_resources.of_gpus(resource) or not _ours(claims.Request(resource, own.name), known):
-        return ""
-    return "" if known.live.anywhere(resource) else own.name
+    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none."""
+    return claimed_resources.unlisted_class(resource, known.store["classes"], known.live)
 
 
 def missed(pod: pods.Pod, known: world.World) -> bool:

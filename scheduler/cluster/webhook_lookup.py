@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.cluster import ownership, world
+from scheduler.cluster import claimed_resources, ownership, world
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 from scheduler.objects import claims, device_classes, pods
@@ -45,9 +45,7 @@ class WebhookLookup:
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
         """Return the extended resources that become claims, less those that a device plugin gives out on a node."""
         known = self.known()
-        machine = known.live.node(node) if known is not None and node else None
-        given = {resource for resource, count in machine.extended if count} if machine is not None else ()
-        return {resource: name for resource, name in self.classes.items() if resource not in given}
+        return self.classes if known is None else claimed_resources.listed(self.classes, node, known.live)
 
     def class_of(self, resource: str) -> str:
         """Return the class of the claim that a resource becomes although `classes` does not list it; "" for none."""

@@ -9,7 +9,16 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, TypeVar, cast
 
 from scheduler.claims import claim_drivers
-from scheduler.cluster import fleet, gang_index, mirror, mirrored_objects, node_volumes, plan_progress, subscriptions
+from scheduler.cluster import (
+    claimed_resources,
+    fleet,
+    gang_index,
+    mirror,
+    mirrored_objects,
+    node_volumes,
+    plan_progress,
+    subscriptions,
+)
 from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
@@ -210,6 +219,8 @@ class World:
         The pods by namespace, node and label.
     unsettled : set of key
         Those of `standalone` that may have lost the pod for which a plan gives them devices; the reader removes the others.
+    adds_tolerations : bool
+        Whether the API server is known to run the admission plugin ExtendedResourceToleration.
     """
 
     api: client.Client
@@ -249,6 +260,7 @@ class World:
     wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     unsettled: set[mirror.Key] = field(default_factory=set)
     rejected_gone: set[str] = field(default_factory=set)
+    adds_tolerations: bool = False
     indexed: pod_sets.PodSets = field(init=False)
     _answers: dict[Hashable, Any] | None = field(default=None, init=False)
 
@@ -596,10 +608,18 @@ class World:
                 yield mirror.Change(kind, key, None, item)
 
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults:
-        """Return what the API server adds to the pods of a namespace."""
+        """Return what admission does to the pods of a namespace."""
         runtimes = {name: item for (_, name), item in self.store["runtimeclasses"].items()}
         priorities = {name: item for (_, name), item in self.store["priorityclasses"].items()}
-        return replace(pod_defaults.of(self.limit_ranges(namespace), runtimes), priorities=priorities)
+        return replace(
+            pod_defaults.of(self.limit_ranges(namespace), runtimes),
+            priorities=priorities,
+            adds_tolerations=self.adds_tolerations,
+            claim_class=self._claim_class if self.managed(namespace) else pod_defaults.unclaimed,
+        )
+
+    def _claim_class(self, resource: str, node: str) -> str:
+        return claimed_resources.class_of(resource, node, self.store["classes"], self.live)
 
     def limit_ranges(self, namespace: str) -> list[JsonObject]:
         """Return the LimitRanges of a namespace."""

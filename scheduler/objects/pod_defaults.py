@@ -1,15 +1,27 @@
-"""What the API server adds to pods when it makes them: limits as requests, defaults of LimitRanges, and their classes.
+"""From a template to the pod that admission will make of it. All that is decided before pods exist starts here.
+
+In the API server's order: limits as requests, defaults of LimitRanges, the PriorityClass, tolerations for extended
+resources, the RuntimeClass, and last the claims that Muster's webhook puts in the place of extended resources. To apply
+it twice changes nothing, so a template may also be the copy of a pod.
 
 References
 ----------
-The admission plugins LimitRanger, Priority and RuntimeClass of kube-apiserver.
+The admission plugins LimitRanger, Priority, ExtendedResourceToleration and RuntimeClass of kube-apiserver.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.objects import extended_claims
+
+CONTAINERS = ("containers", "initContainers")
+
+
+def unclaimed(resource: str, node: str) -> str:
+    """Return no class for any resource, as where the webhook is not called."""
+    return ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,11 +36,17 @@ class PodDefaults:
         RuntimeClasses by name, as the API has them.
     priorities : Mapping
         PriorityClasses by name, with ``value``, ``preemptionPolicy`` and ``globalDefault``.
+    adds_tolerations : bool
+        Whether the API server runs the admission plugin ExtendedResourceToleration.
+    claim_class : callable
+        The DeviceClass of the claim that a resource becomes, "" for none; its second argument is ``spec.nodeName``.
     """
 
     requests: tuple[tuple[str, str], ...]
     runtimes: Mapping[str, JsonObject]
     priorities: Mapping[str, JsonObject] = field(default_factory=dict)
+    adds_tolerations: bool = False
+    claim_class: Callable[[str, str], str] = unclaimed
 
 
 def of(ranges: Iterable[JsonObject], runtimes: Mapping[str, JsonObject]) -> PodDefaults:
@@ -42,7 +60,13 @@ def of(ranges: Iterable[JsonObject], runtimes: Mapping[str, JsonObject]) -> PodD
 
 
 def applied(value: Any, defaults: PodDefaults) -> Any:
-    """Return an object with all its pod templates as the API server will complete their pods."""
+    """Return an object with all its pod templates as admission will complete their pods.
+
+    Raises
+    ------
+    Unclaimable
+        The webhook will refuse the pods.
+    """
     if isinstance(value, list | tuple):
         return [applied(entry, defaults) for entry in value]
     if not isinstance(value, Mapping):
@@ -63,20 +87,37 @@ def _priority(spec: JsonObject, classes: Mapping[str, JsonObject]) -> JsonObject
 def _pod(spec: JsonObject, defaults: PodDefaults) -> JsonObject:
     """Return the spec of a pod with its defaults."""
     listed = {
-        key: [_container(container, defaults) for container in spec.get(key) or ()]
-        for key in ("containers", "initContainers")
-        if key in spec
+        key: [_container(container, defaults) for container in spec.get(key) or ()] for key in CONTAINERS if key in spec
     }
-    runtime = defaults.runtimes.get(spec.get("runtimeClassName") or "")
+    spec = {**spec, **listed}
+    asked = (name for each in listed.values() for container in each for name in _requests(container))
+    extended = sorted({name for name in asked if "/" in name})
+    if defaults.adds_tolerations:  # before the webhook, so also for resources that become claims
+        vendors = (name for name in extended if "kubernetes.io/" not in name)
+        spec = _tolerating(spec, [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in vendors])
+    spec = _with_runtime(spec, defaults.runtimes.get(spec.get("runtimeClassName") or ""))
+    classes = {name: own for name in extended if (own := defaults.claim_class(name, spec.get("nodeName") or ""))}
+    return extended_claims.rewritten(dict(spec), classes, dict(defaults.requests))[0] if classes else spec
+
+
+def _requests(container: JsonObject) -> JsonObject:
+    return (container.get("resources") or {}).get("requests") or {}
+
+
+def _tolerating(spec: JsonObject, tolerations: Iterable[JsonObject]) -> JsonObject:
+    own = spec.get("tolerations") or ()
+    new = [toleration for toleration in tolerations if toleration not in own]
+    return {**spec, "tolerations": [*own, *new]} if new else spec
+
+
+def _with_runtime(spec: JsonObject, runtime: JsonObject | None) -> JsonObject:
     if runtime is None:
-        return {**spec, **listed}
+        return spec
     scheduling, fixed = runtime.get("scheduling") or {}, (runtime.get("overhead") or {}).get("podFixed")
     return {
-        **spec,
-        **listed,
+        **_tolerating(spec, scheduling.get("tolerations") or ()),
         **({"overhead": fixed} if fixed else {}),
         "nodeSelector": {**(spec.get("nodeSelector") or {}), **(scheduling.get("nodeSelector") or {})},
-        "tolerations": [*(spec.get("tolerations") or ()), *(scheduling.get("tolerations") or ())],
     }
 
 

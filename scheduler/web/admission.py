@@ -19,8 +19,8 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review, extender_messages
 from scheduler.model import names
 from scheduler.model.annotations import Contradiction, misspelt, read, unread
+from scheduler.objects import extended_claims
 from scheduler.web.pod_rules import (
-    extended_claims,
     former_places,
     idle_annotations,
     limit_ranges,

@@ -44,6 +44,10 @@ class Objects:
         """Return the labels of a namespace."""
         return {}
 
+    def after_admission(self, namespace: str, template: JsonObject) -> JsonObject:
+        """Return a pod template, or an object with some, as admission will make the pods; see `pod_defaults`."""
+        return template
+
     def ordinals(self, namespace: str, name: str) -> range | None:
         """Return the ordinals of the pods that a StatefulSet wants; None if StatefulSets can't be watched."""
         return None

@@ -5,7 +5,7 @@ import copy
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.web.pod_rules import extended_claims
+from scheduler.objects import extended_claims
 
 GPU, CLASS = "nvidia.com/gpu", "gpu.muster.dev"
 CLASSES = {GPU: CLASS}

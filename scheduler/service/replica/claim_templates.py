@@ -8,8 +8,7 @@ import structlog
 
 from scheduler.cluster import mirror, world
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.objects import pods
-from scheduler.web.pod_rules import extended_claims
+from scheduler.objects import extended_claims, pods
 
 RETRY_S = 0.5
 

@@ -22,6 +22,7 @@ from scheduler.record import journals
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop, executors
 from scheduler.service.replica import (
+    admission_plugins,
     claim_templates,
     forecasts,
     lost_records,
@@ -92,6 +93,7 @@ class Term:
         if await counts_largest_sum(self.api):
             self.known.count_largest_sums()
         async with _running(self.known.store.run(), "mirror"):
+            await admission_plugins.update(self.api, self.known)
             await self.known.store.wait_synced(self.config.sync_s)
             async with self._controlled(writer) as loop:
                 yield loop
@@ -145,6 +147,7 @@ class Term:
         self._log_fleet(loop.compiled)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(recorder.run(), name="recorder")]
+            tasks.append(group.create_task(admission_plugins.follow(self.api, self.known), name="admission plugins"))
             if self.number:
                 tasks.append(group.create_task(check.run(), name="kueue"))
                 tasks.append(group.create_task(lost_records.keep(loop), name="lost records"))

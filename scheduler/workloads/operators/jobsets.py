@@ -390,7 +390,7 @@ def _part(
         full=replicas * empty.full,
         numbers=tuple(slots),
         span=replicas * stride,
-        template=spec.get("template") or {},
+        template=objects.after_admission(metadata.get("namespace", ""), spec.get("template") or {}),
         segment=_own_level(spec, where, empty.full),
         slice_size=empty.full,
     )

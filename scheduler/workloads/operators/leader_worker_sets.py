@@ -35,6 +35,7 @@ API = "leaderworkerset.x-k8s.io/v1"
 NAME = "leaderworkerset.sigs.k8s.io/name"
 GROUP_INDEX = "leaderworkerset.sigs.k8s.io/group-index"
 WORKER_INDEX = "leaderworkerset.sigs.k8s.io/worker-index"
+TEMPLATES = ("leaderTemplate", "workerTemplate")
 REVISION = "leaderworkerset.sigs.k8s.io/template-revision-hash"
 GROUP_KEY = "leaderworkerset.sigs.k8s.io/group-key"
 SUBGROUP_KEY = "leaderworkerset.sigs.k8s.io/subgroup-key"
@@ -133,6 +134,10 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         spec = item["spec"]
         revisions = objects.labelled(REVISIONS, identity.namespace, identity.owner)
         group = _group(spec.get("leaderWorkerTemplate") or {}, where, members, revisions)
+        admitted = {
+            key: objects.after_admission(identity.namespace, group.template.get(key) or {}) for key in TEMPLATES
+        }
+        group = replace(group, template={**group.template, **admitted})
         exclusive = outlines.annotations(item).get(EXCLUSIVE, "")
         owner = outlines.owner_of(item, API, KIND)
         level = _subgroup_level(item, members)
@@ -278,7 +283,7 @@ def _as_of(revision: str | None, template: JsonObject, revisions: Sequence[JsonO
     for item in revisions:
         then = ((item.get("data") or {}).get("spec") or {}).get("leaderWorkerTemplate")
         if then and outlines.labels(item).get(REVISION) == revision:
-            return {**template, **{key: then.get(key) for key in ("leaderTemplate", "workerTemplate")}}
+            return {**template, **{key: then.get(key) for key in TEMPLATES}}
     return template
 
 

@@ -1,14 +1,20 @@
-{{- if and (include "muster.schedules" .) (or .Values.extendedResources (eq .Values.gate "webhook")) }}
-{{- if eq .Values.gate "policy" }}{{ fail "extendedResources: only the webhook makes claims of them; set gate to webhook" }}{{ end }}
-# The webhook gives pods claims in the place of extended resources. The scheduler makes the templates of these claims.
+{{- if include "muster.schedules" . }}
+{{- if and .Values.extendedResources (eq .Values.gate "policy") }}{{ fail "extendedResources: only the webhook makes claims of them; set gate to webhook" }}{{ end }}
+# For pods that ask for extended resources, such as nvidia.com/gpu.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: muster-scheduler-extended-resources
 rules:
+  # Only its metrics say whether the API server gives such pods a toleration (ExtendedResourceToleration).
+  - nonResourceURLs: [/metrics]
+    verbs: [get]
+  {{- if or .Values.extendedResources (eq .Values.gate "webhook") }}
+  # The webhook gives pods claims in their place. The scheduler makes the templates of these claims.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates]
     verbs: [create]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

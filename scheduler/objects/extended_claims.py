@@ -9,11 +9,12 @@ leader makes each that a waiting pod names.
 
 from __future__ import annotations
 
-import copy
 import itertools
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from scheduler.model import names, quantities
 
@@ -149,7 +150,8 @@ class _Rewriting:
 
     def _free_name(self) -> str:
         """Return a name that no claim of the pod has."""
-        taken = {claim["name"] for claim in self.spec.setdefault("resourceClaims", [])}
+        self.spec["resourceClaims"] = self.spec.get("resourceClaims") or []
+        taken = {claim["name"] for claim in self.spec["resourceClaims"]}
         return next(name for number in itertools.count() if (name := f"muster-{number}") not in taken)
 
 
@@ -170,7 +172,7 @@ def rewritten(
     Unclaimable
         No whole number, or more devices than a claim may have.
     """
-    changed = copy.deepcopy(spec)
+    changed: Spec = msgspec.json.decode(msgspec.json.encode(spec))  # a deep copy would keep what YAML aliases share
     return changed, tuple(_Rewriting(changed, classes, limited).run())
 
 

@@ -1,0 +1,44 @@
+"""Which extended resources the webhook turns into claims, and of which DeviceClass."""
+
+from collections.abc import Mapping
+
+from scheduler.claims import claim_drivers
+from scheduler.cluster import fleet
+from scheduler.model.resource_slices import extended_resources
+from scheduler.objects import claims, device_classes
+
+Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
+"""As the mirror stores them."""
+
+
+def listed(configured: Mapping[str, str], node: str, live: fleet.Fleet) -> dict[str, str]:
+    """Return those that the option lists, less what a device plugin serves on the node that a pod names itself."""
+    machine = live.node(node) if node else None
+    served = {resource for resource, count in machine.extended if count} if machine is not None else ()
+    return {resource: name for resource, name in configured.items() if resource not in served}
+
+
+def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
+    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none.
+
+    No device plugin can offer the implicit name of a class. So a claim means the same while the class is still to come,
+    whichever driver it will be for. The names of NVIDIA's plugin need the option: its nodes may be scaled to zero.
+    """
+
+    def is_planned(name: str) -> bool | None:
+        named = {name: classes["", name]} if ("", name) in classes else {}
+        return claim_drivers.planned(claims.Request(resource, name), named, live.catalog())
+
+    if name := device_classes.implied(resource):
+        return "" if is_planned(name) is False else name
+    own = device_classes.of_resource(classes.values(), resource)
+    if own is None or extended_resources.of_gpus(resource) or not is_planned(own.name):
+        return ""
+    return "" if live.anywhere(resource) else own.name
+
+
+def class_of(resource: str, node: str, classes: Classes, live: fleet.Fleet) -> str:
+    """Return the class of the claim that a resource becomes in a managed namespace; "" if it stays on the pod."""
+    if resource in live.options.claimed:
+        return listed(live.options.claimed, node, live).get(resource, "")
+    return unlisted_class(resource, classes, live)
