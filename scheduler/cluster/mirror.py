@@ -171,6 +171,14 @@ class Mirror:
         """Put no change off for a while; return whether `catch_up` has any to take."""
         return self._burst.hurry()
 
+    def load(self, kind: Kind, path: str, items: Iterable[dict[str, Any]]) -> None:
+        """Add objects that the caller has listed at a path, to a mirror that does not run."""
+        if kind.name not in self.served:
+            self.served[kind.name] = path
+            self.serving(kind.name)
+        for item in items:
+            self._put(kind, _key(item), watch.Changed(item))
+
     async def run(self) -> None:
         """Watch all kinds until cancelled."""
         try:

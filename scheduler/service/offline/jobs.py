@@ -1,0 +1,204 @@
+"""The gangs of a listing, each as it would be submitted if all its pods were created now."""
+
+import contextlib
+import copy
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.cluster import fleet, mirrored_objects, shared_claims, world
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.kueue import workload_gang
+from scheduler.lifecycle.views import gang_views, workload_priorities
+from scheduler.model import names, plugin_resources, requests
+from scheduler.node_rules import registry
+from scheduler.objects import kueue, pod_defaults, pods
+from scheduler.web.pod_rules import former_places
+from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles, well_known
+from scheduler.workloads.groups import batch_pod_groups
+
+QUEUE_NAME = f"{kueue.GROUP}/queue-name"
+DEFAULT_SCHEDULER = "default-scheduler"
+
+KUEUE_GATES = (well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOLOGY_GATE)
+"""Kueue removes both when it admits a pod."""
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """One stage of a gang that asks for devices, whichever scheduler it is for.
+
+    Attributes
+    ----------
+    bound, pending : tuple of Pod
+        Its pods with devices as the cluster has them: those with a node, and the others.
+    in_kueue : bool
+        Kueue has not admitted it. It has no pods then, or gated ones.
+    created : str
+        When its oldest pending pod was created, or its owner while it has no pods.
+    """
+
+    seen: observed_gangs.ObservedGang
+    bound: tuple[pods.Pod, ...] = ()
+    pending: tuple[pods.Pod, ...] = ()
+    in_kueue: bool = False
+    created: str = ""
+
+    @property
+    def key(self) -> str:
+        """Return the name of its gang."""
+        return self.seen.identity.key
+
+    @property
+    def needed(self) -> int:
+        """Return how many of its pods have to run together."""
+        seen = self.seen
+        return seen.gang.minimum if seen.gang else seen.min_member or len(seen.members) + seen.missing
+
+    @property
+    def lacks_owner(self) -> bool:
+        """Return whether the object that describes it was not listed, so that its size is unknown."""
+        return isinstance(self.seen.error, outlines.NotYet) and not self.seen.owner.uid
+
+
+class _ResubmittedView(gang_views.GangView):
+    """Reads pods without waiting for what Muster's webhook and the claim controller would create for them."""
+
+    def submitted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
+        if (listed := self.known.pod_of(pod.uid)) is not None and not listed.node:
+            registry.pre_enqueue(pod, self.known)
+            if queue := batch_pod_groups.closed_queue([pod], self.objects):
+                raise outlines.NotYet(queue)
+        if shared_claims.holder(pod, self.known) is not None:
+            return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
+        return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
+
+
+def asks_for_devices(pod: pods.Pod) -> bool:
+    """Return whether a pod has claims, or asks for accelerators by an extended resource."""
+    return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
+
+
+class JobReader:
+    """Reads the jobs of a listing. Ask the world whether its fleet has changed afterwards: a job may need other labels."""
+
+    def __init__(self, known: world.World, compiled: fleet.Compiled) -> None:
+        self._known, self._compiled = known, compiled
+        self._supposed = copy.copy(known)
+        self._supposed.gangs = known.gangs.for_question()
+        self._view = _ResubmittedView(self._supposed)
+        self._priorities = workload_priorities.WorkloadPriorities(known)
+        self._has_volumes = {"volumeclaims", "volumes"} <= known.store.served.keys()
+
+    def all(self) -> Iterator[Job]:
+        """Yield all jobs, but for standalone pods that have a node."""
+        with_pods = set()
+        for identity in self._known.gangs.identities():
+            members = self._known.gangs.members(identity.key)
+            living = [pod for pod in members if not pod.gone and asks_for_devices(pod)]
+            if living:
+                with_pods.add(identity.key)
+                if not (identity.kind == identities.STANDALONE and living[0].node):
+                    yield from self._of_pods(identity, members)
+        yield from (job for job in self._in_kueue() if identities.base(job.seen.identity).key not in with_pods)
+        self._known.fleet_changed |= self._supposed.fleet_changed
+
+    def _of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Iterator[Job]:
+        listed = {pod.uid: pod for pod in members if asks_for_devices(pod) and not (pod.gone or pod.deleting)}
+        self._supposed.gangs.suppose(identity, [self._recreated(pod) if pod.uid in listed else pod for pod in members])
+        stages = list(self._view.see(identity, self._compiled))
+        self._supposed.gangs.suppose(identity, members)
+        self._supposed.gangs.derived.pop(identity.key, None)
+        for seen in stages:
+            own = [listed.get(member.pod.uid, member.pod) for member in seen.members if asks_for_devices(member.pod)]
+            bound, pending = tuple(pod for pod in own if pod.node), tuple(pod for pod in own if not pod.node)
+            if not all(pod.deleting for pod in own):
+                in_kueue = not bound and any(well_known.KUEUE_ADMISSION_GATE in pod.gates for pod in pending)
+                created = min((pod.created for pod in pending or bound), default="")
+                yield Job(self._priorities.apply(seen), bound, pending, in_kueue, created)
+
+    def _recreated(self, pod: pods.Pod) -> pods.Pod:
+        """Return a pod as Muster's webhook would leave it at its creation, and once Kueue has admitted it."""
+        admitted = KUEUE_GATES if well_known.KUEUE_ADMISSION_GATE in pod.gates else ()
+        templates = self._known.store["templates"]
+        claims = (
+            replace(ref, claim="") if pod.node and (pod.namespace, ref.template) in templates else ref
+            for ref in pod.claims
+        )
+        return replace(
+            pod,
+            node="",
+            nominated="",
+            pinned="" if pod.released else pod.pinned,
+            phase="Pending",
+            scheduler=DEFAULT_SCHEDULER,
+            gates=(names.GATE, *(gate for gate in pod.gates if gate not in (names.GATE, *admitted))),
+            annotations={key: value for key, value in pod.annotations.items() if key not in former_places.PLANNED},
+            claims=tuple(claims),
+            claimed=frozenset(),
+            volumes=pod.volumes if self._has_volumes else (),
+        )
+
+    def _in_kueue(self) -> Iterator[Job]:
+        """Yield the jobs that Kueue keeps suspended: from their owners' templates, or else from their Workloads."""
+        store, read = self._known.store, set[str]()
+        workloads: list[kueue.Workload] = [each for _, each in sorted(store[kueue.WORKLOADS].items())]
+        queued = {each.owner.uid for each in workloads if _is_queued(each)}
+        stopped = {each.owner.uid for each in workloads} - queued
+        for identity, item in self._suspended():
+            uid = item["metadata"]["uid"]
+            if uid in queued or (QUEUE_NAME in outlines.labels(item) and uid not in stopped):
+                read.add(identity.key)
+                if seen := self._of_templates(identity, item):
+                    yield Job(self._priorities.apply(seen), in_kueue=True, created=_created(item))
+        for workload in filter(_is_queued, workloads):
+            if workload.of_plain_pods or workload_gang.key(workload, self._view) in read:
+                continue
+            with contextlib.suppress(ValueError):  # it asks for no devices, or its pods are placed one by one
+                seen = workload_gang.of(workload, self._view, self._compiled)
+                created = _created(store["workloads.raw"][workload.namespace, workload.name])
+                yield Job(seen, in_kueue=True, created=created)
+
+    def _suspended(self) -> Iterator[tuple[observed_gangs.Identity, JsonObject]]:
+        """Yield the gangs of suspended owners that are no part of another job."""
+        known, objects = operators.registry().workloads, self._view.objects
+        for operator in known.values():
+            for (namespace, name), item in sorted(self._known.store[operator.watches[0].store].items()):
+                if pods.controller(item["metadata"]).kind in known or "deletionTimestamp" in item["metadata"]:
+                    continue
+                if operator.is_suspended(operator.identity(namespace, name), objects):
+                    yield from ((identity, item) for identity in operator.gangs(namespace, name, item))
+
+    def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
+        """Return the first stage with devices of an owner without pods; None if there is none."""
+        admitted = pod_defaults.applied(item, self._known.pod_defaults(identity.namespace))
+        objects = mirrored_objects.MirroredObjects(
+            self._supposed, lambda kind, namespace, name, stored: admitted if stored is item else stored
+        )
+        with_devices = False
+
+        def wanted(template: pods.Pod) -> requests.PodRequest:
+            nonlocal with_devices
+            with_devices |= asks_for_devices(template)
+            self._supposed.look_for(template.nodes)
+            self._supposed.look_for_labels(template.affinity)
+            return self._view.wanted(template if self._has_volumes else replace(template, volumes=()), self._compiled)
+
+        try:
+            for seen, templates in recognition.with_templates(identity, objects, wanted):
+                if seen.gang is not None and any(roles.has_devices(role.request) for role in seen.gang.roles):
+                    seen = replace(seen, gang=gang_views.spelled(seen.gang, self._compiled.spellings))
+                    return registry.constrain_templates(seen, templates, self._view.context(self._compiled))
+        except ValueError as error:
+            unread = observed_gangs.ObservedGang(identity, outlines.owner_of(item, "", identity.kind), None)
+            waits = isinstance(error, outlines.NotYet)
+            if with_devices:
+                return replace(unread, waiting_for=str(error)) if waits else replace(unread, problem=str(error))
+        return None
+
+
+def _is_queued(workload: kueue.Workload) -> bool:
+    return workload.active and not workload.deleting and workload.true.isdisjoint(("Admitted", "Finished"))
+
+
+def _created(item: JsonObject) -> str:
+    return str(item["metadata"].get("creationTimestamp") or "")

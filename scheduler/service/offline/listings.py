@@ -1,0 +1,126 @@
+"""Fills the scheduler's mirror from objects that were listed once, from an API server or from files."""
+
+import functools
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import cast
+
+from scheduler.cluster import fleet, mirror, world
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from scheduler.objects import kueue
+from scheduler.web.pod_rules import model_servers
+
+UNUSED = frozenset(("budgets", "resourcequotas", "inferencepools", "volumeattachments", kueue.CHECKS))
+"""Stores of the mirror that only matter for evictions, preferences and the changes of a running cluster."""
+
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """An API resource that the mirror reads.
+
+    Attributes
+    ----------
+    versions : tuple of str
+        As in ``apiVersion``, best first.
+    kinds : tuple of Kind
+        The stores that it fills.
+    """
+
+    group: str
+    plural: str
+    versions: tuple[str, ...]
+    kinds: tuple[mirror.Kind, ...]
+
+    @property
+    def name(self) -> str:
+        """Return the name that kubectl takes."""
+        return f"{self.plural}.{self.group}".rstrip(".")
+
+    @property
+    def store(self) -> str:
+        """Return the name of its first store."""
+        return self.kinds[0].name
+
+    @property
+    def label(self) -> str:
+        """Return the label without which an object is not read; "" for none."""
+        return self.kinds[0].label
+
+    def path(self, version: str) -> str:
+        """Return the path of its collection in one of its `versions`."""
+        return self.kinds[0].paths[self.versions.index(version)]
+
+
+def resources() -> tuple[Resource, ...]:
+    """Return what is read, with pods last: the gang of a pod is derived again if its owner comes later."""
+    by_name: dict[tuple[str, str], Resource] = {}
+    for kind in sorted(world.watched(), key=lambda kind: kind.name == "pods"):
+        if kind.name not in UNUSED:
+            versions = tuple(re.sub("^/apis?/|/[^/]+$", "", path) for path in kind.paths)
+            key = versions[0].rpartition("/")[0], kind.paths[0].rpartition("/")[2]
+            resource = by_name.get(key, Resource(*key, versions, ()))
+            by_name[key] = replace(resource, kinds=(*resource.kinds, kind))
+    return tuple(by_name.values())
+
+
+class Listing:
+    """The objects of a cluster at one moment. An object that is added again replaces the earlier one.
+
+    Attributes
+    ----------
+    known : World
+        Its mirror never runs, so it needs no API client.
+    """
+
+    def __init__(self, options: fleet.Options = fleet.Options()) -> None:
+        self.known = world.World(cast(client.Client, None), options)
+        self._resources = {(each.group, each.plural): each for each in resources()}
+
+    def resource_of(self, api_version: str, kind: str) -> Resource | None:
+        """Return the resource of an object, whatever its version; None for one that is not read."""
+        return self._resources.get((api_version.rpartition("/")[0], _plural(kind)))
+
+    def add(self, resource: Resource, version: str, items: Iterable[JsonDict]) -> None:
+        """Add objects, which may be changed. Without any, the resource still counts as served.
+
+        Objects that can't be read are in `Mirror.unreadable` afterwards.
+        """
+        complete = [self._completed(resource, item) for item in items]
+        for kind in resource.kinds:
+            self.known.store.load(kind, resource.path(version), complete)
+
+    def has(self, store: str) -> bool:
+        """Return whether the objects of a store were listed."""
+        return store in self.known.store.served
+
+    def _completed(self, resource: Resource, item: JsonDict) -> JsonDict:
+        """Return an object as it would be in a cluster in which Muster manages every namespace."""
+        metadata = item["metadata"]
+        namespace = metadata.get("namespace", "")
+        metadata.pop("managedFields", None)
+        (metadata.get("annotations") or {}).pop(LAST_APPLIED, None)
+        if not metadata.get("uid"):
+            metadata["uid"] = f"{resource.plural}:{namespace}:{metadata['name']}"
+        if resource.store == "namespaces":
+            labels = {**(metadata.get("labels") or {}), names.MANAGED: "true"}
+            return {"metadata": {**metadata, "labels": labels}}
+        if resource.store == "pods" and (gang := model_servers.gang(item)):
+            metadata["annotations"] = {**(metadata.get("annotations") or {}), **gang}
+        if namespace and ("", namespace) not in self.known.store["namespaces"]:
+            self.add(self._resources["", "namespaces"], "v1", [{"metadata": {"name": namespace}}])
+        return item
+
+
+@functools.lru_cache(maxsize=256)
+def _plural(kind: str) -> str:
+    """Return the plural of a kind as Kubernetes guesses it.
+
+    >>> _plural("Topology"), _plural("DeviceClass"), _plural("Job")
+    ('topologies', 'deviceclasses', 'jobs')
+    """
+    return re.sub("y$", "ie", re.sub("s$", "se", kind.lower())) + "s"

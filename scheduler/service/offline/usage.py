@@ -1,0 +1,51 @@
+"""Reports to a decision machine what the pods and claims of a listing hold. All count as foreign: none has a plan."""
+
+from collections.abc import Iterator, Sequence
+
+from scheduler.cluster import fleet, foreign_devices, foreign_usage, world
+from scheduler.gang import decision_machine, events
+from scheduler.node_rules import registry
+from scheduler.objects import pods
+
+
+class Usage:
+    """A machine that knows what is held, and the names under which it knows that."""
+
+    def __init__(self, known: world.World, compiled: fleet.Compiled) -> None:
+        self._known, self._foreign = known, foreign_usage.ForeignUsage()
+        self.machine = decision_machine.Machine(compiled.scoring)
+        for event in self._events(compiled):
+            self.machine.handle(event, 0.0)
+
+    def holders(self, members: Sequence[pods.Pod]) -> list[str]:
+        """Return the machine's names for what some pods hold, without the claims that other pods use too."""
+        uids, foreign = {pod.uid for pod in members}, self._foreign
+        named = (self._known.claim(pod.namespace, ref.claim) for pod in members for ref in pod.claims)
+        claims = {claim.uid for claim in named if claim is not None}
+        for pod in (pod for pod in members if pod.claimed):  # kube-scheduler's claim for its extended resources
+            claims |= {
+                claim.uid for claim in self._known.on_pool.get(pod.node, {}).values() if pod.uid in claim.reserved
+            }
+        own = (uid for uid in claims if foreign.users.get(uid, frozenset()) <= uids)
+        held = {f"claim/{uid}/{pool}" for uid in own for pool in foreign.pools.get(uid, ())}
+        return sorted((held | {f"pod/{uid}" for uid in uids}) & foreign.reported.keys())
+
+    def tainted(self) -> list[str]:
+        """Return the machine's names for the devices that taints keep from pods."""
+        return [holder for holder in self._foreign.reported if holder.startswith("taint/")]
+
+    def _events(self, compiled: fleet.Compiled) -> Iterator[events.Event]:
+        known, foreign = self._known, self._foreign
+        for claim in known.store["claims"].values():
+            yield from foreign.claim(claim, False, known.live)
+        for pod in known.store["pods"].values():
+            if pod.node:
+                yield from foreign.pod(registry.with_resources(pod, known), False, known.live)
+        yield from foreign.foreign_devices(foreign_devices.missing(known, self._counted))
+        yield from foreign.taints([(node, device) for node, device, _ in compiled.tainted], known.live)
+        for node in sorted(compiled.closed):
+            yield events.NodeCordoned(node, compiled.entrances.get(node, ()))
+
+    def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
+        held = self._foreign.reported.get(f"pod/{uid}")
+        return held.use.resources if held is not None else ()
