@@ -66,6 +66,8 @@ def refusal(
         return "it knows no failures and no maintenance"
     if any(shape.gpus > 8 for shape in scored.topology.shapes):
         return "it knows no nodes with more than eight GPUs"
+    if bandwidths.unknown_links(scored.topology).any():
+        return "it predicts a bandwidth on every node, and the links of some are unknown"
     empty = snapshots.empty(scored.topology)
     for shape in trace.shapes:
         why = _gang_refusal(shape.gang, scored, empty)

@@ -24,6 +24,7 @@ spec:
         - {name: Level, type: string, jsonPath: .spec.plan.level}
         - {name: Domain, type: string, jsonPath: .spec.plan.domain, description: Tightest domain that holds all pods}
         - {name: GB/s, type: string, jsonPath: .status.bandwidth, description: Predicted bandwidth of a collective}
+        - {name: Links, type: string, jsonPath: .status.links, description: Whether that prediction rests on assumed links}
         - {name: Reason, type: string, jsonPath: .status.reason}
         - {name: Starts, type: string, jsonPath: .status.starts.median, description: When it is expected to start, priority: 1}
         - {name: Tenant, type: string, jsonPath: .spec.tenant, priority: 1}
@@ -69,6 +70,7 @@ spec:
                     domain: {type: string, maxLength: 1024}
                     level: {type: string, maxLength: 317}
                     bandwidthMBs: {type: integer, format: int64, description: Predicted bus bandwidth in MB/s}
+                    linksAssumed: {type: boolean, description: The prediction rests on the links of a machine model}
                     terms:
                       type: array
                       maxItems: 64
@@ -129,6 +131,7 @@ spec:
                 message: {type: string, maxLength: 4096, description: 'What blocks the gang, the nearest domain and what it lacks'}
                 pods: {type: integer, minimum: 0}
                 bandwidth: {type: string, maxLength: 32}
+                links: {type: string, maxLength: 32}
                 changedAt: {type: string, format: date-time}
                 starts:
                   type: object

@@ -106,7 +106,8 @@ class GangLine(Value, frozen=True):
 
     `name` is that of its GangPlacement, `owner` that of the object with its Events. `since` is when it came to its
     state, as far as this replica knows; "" where it does not. `starts` is null unless the gang waits, for the first seconds, and
-    where nothing tells. `pool` is the inference pool of which it is a replica, with its kind; "" for none.
+    where nothing tells. `pool` is the inference pool of which it is a replica, with its kind; "" for none. With
+    `linksAssumed` the bandwidth rests on the links of a machine model; it is 0 where the links are unknown.
     """
 
     namespace: str
@@ -127,6 +128,7 @@ class GangLine(Value, frozen=True):
     since: str
     starts: ExpectedStart | None = None
     pool: str = ""
+    links_assumed: bool = False
 
 
 class Gangs(Value, frozen=True):
@@ -359,6 +361,7 @@ class Wish(Value, frozen=True):
     passed_over: list[Candidate]
     refusal: Refusal | None
     needs_to_go: Clearing | None
+    links_assumed: bool = False
 
 
 class WhatIf(Value, frozen=True):

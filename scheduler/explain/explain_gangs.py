@@ -274,6 +274,7 @@ class Explain:
             level=place.level if place else "",
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
+            links_assumed=bool(place and place.links_assumed),
             why=_why(answered),
             since=self._since(tracked),
             starts=expected_start(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),

@@ -192,6 +192,7 @@ class Trial:
             level=place.level if place else "",
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
+            links_assumed=bool(place and place.links_assumed),
             text=gang_messages.placed(place) if place else refusal_messages.text(why) if why else "",
             roles=explain_gangs.roles(gang),
             members=names.members(asked, place) if place else [],

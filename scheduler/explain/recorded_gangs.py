@@ -79,6 +79,7 @@ def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Repl
             level=placement.level if placement else "",
             domain=placement.domain if placement else "",
             bandwidth_mb_s=placement.bandwidth_mb_s if placement else 0,
+            links_assumed=bool(placement and placement.links_assumed),
             why="the decision log tells of it",
             since=timestamp(last.at),
         ),

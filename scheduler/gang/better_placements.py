@@ -27,18 +27,22 @@ class Better:
         When the wait began, and ends at the latest.
     wanted_mb_s, free_mb_s : int
         Predicted bandwidth there, and on what is free now.
+    assumed : bool
+        The figures rest on assumed links.
     """
 
     since: float
     until: float
     wanted_mb_s: int
     free_mb_s: int
+    assumed: bool = False
 
     @property
     def cause(self) -> Cause:
         """Return what the gang waits for."""
         wait_s = self.until - self.since
-        return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
+        reason = "FasterAssumedLinks" if self.assumed else "FasterLinks"
+        return Cause.of(reason, wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
 
 
 def wait_for(
@@ -48,7 +52,7 @@ def wait_for(
     config, gang = state.config, entry.gang
     if not config.least_bandwidth or config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return None
-    if gang.gpus < 2:
+    if gang.gpus < 2 or not placement.bandwidth_mb_s:
         return None
     best = state.best_bandwidth(gang)
     if placement.bandwidth_mb_s * 100 >= best * config.least_bandwidth:
@@ -60,10 +64,11 @@ def wait_for(
     until = min(deadline, entry.since + _longer_s(expected_s, best, placement.bandwidth_mb_s))
     if until <= state.now:
         return None
-    best = _bandwidth_at(state, entry, until)
-    if best * config.least_bandwidth <= placement.bandwidth_mb_s * 100:
+    later = _placement_at(state, entry, until)
+    if later is None or later.bandwidth_mb_s * config.least_bandwidth <= placement.bandwidth_mb_s * 100:
         return None
-    return Better(entry.since, until, best, placement.bandwidth_mb_s)
+    assumed = placement.links_assumed or later.links_assumed
+    return Better(entry.since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed)
 
 
 def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
@@ -71,8 +76,8 @@ def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
     return COMMUNICATION * expected_s * (best_mb_s / max(1, free_mb_s) - 1)
 
 
-def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> int:
-    """Return the bandwidth that a gang would have once all have ended that are expected to end by a time."""
+def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
+    """Return the placement that a gang would have once all have ended that are expected to end by a time."""
     free = state.open_to(entry.gang).copy()
     soon = (holding for holding in state.held if state.expected_end(holding) <= time)
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
@@ -80,4 +85,4 @@ def _bandwidth_at(state: machine_state.MachineState, entry: queues.Waiting, time
     # The engine alone knows nothing of local disks, spreads and roles that keep apart.
     staying = (holding for holding in state.held if holding.gang.name not in ended)
     answer = separate_roles.place(state.search.on(free), state.asked(entry.gang, entry.key, gone=ended), staying)
-    return answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0
+    return answer if isinstance(answer, placements.Placement) else None

@@ -117,9 +117,8 @@ def located(
     nodes = [grant.node for grant in grants]
     domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
     level = fleet.tree.levels[int(fleet.tree.level[domain])]
-    return placements.Placement(
-        gang, grants, fleet.tree.names[domain], level, role_choice.predict(fleet, grants, score, tiers)
-    )
+    mb_s, assumed = role_choice.predict(fleet, grants, score, tiers), bandwidths.are_assumed(fleet, grants)
+    return placements.Placement(gang, grants, fleet.tree.names[domain], level, mb_s, links_assumed=assumed)
 
 
 def hold_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:

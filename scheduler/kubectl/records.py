@@ -106,6 +106,7 @@ def line(item: JsonObject) -> scheduler_client.Answer:
         "level": plan.get("level", ""),
         "domain": plan.get("domain", ""),
         "bandwidthMbS": plan.get("bandwidthMBs", 0),
+        "linksAssumed": plan.get("linksAssumed", False),
         "why": _why(status),
         "since": status.get("changedAt", ""),
     }

@@ -44,7 +44,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "replica of": gang.get("pool", ""),
             "asks": "; ".join(_role(each) for each in answer["roles"]),
             "domain": " ".join(dict.fromkeys((gang["level"], gang["domain"]))).strip(),
-            "bandwidth": f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted" if gang["bandwidthMbS"] else "",
+            "bandwidth": _bandwidth(gang),
             "decision": str(answer["decision"] or ""),
             "decision id": answer["decisionId"],
         },
@@ -153,9 +153,8 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         paper.line(f"{gang['kind']} {gang['namespace']}/{gang['name']}: {fits}", style)
         others = reasons.counted(gang["ahead"] or 0, "gang waits", "gangs wait")
         ahead = f"{others} with the same or a higher priority" if gang["ahead"] else ""
-        speed = f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted" if gang["bandwidthMbS"] else ""
         asks = "; ".join(_role(each) for each in gang["roles"])
-        _facts(paper, {"answer": gang["text"], "asks": asks, "bandwidth": speed, "queue": ahead})
+        _facts(paper, {"answer": gang["text"], "asks": asks, "bandwidth": _bandwidth(gang), "queue": ahead})
         _refusal(paper, gang["refusal"])
         _clearing(paper, gang["needsToGo"])
         _members(paper, gang["members"])
@@ -243,6 +242,11 @@ def _left_out(paper: tables.Paper, answer: Answer) -> None:
         paper.line()
         paper.line("Nodes that can't be planned on:", "bold")
         paper.table(["NODE", "WHY"], [[node["node"], node["why"]] for node in answer["leftOut"]])
+
+
+def _bandwidth(gang: Answer) -> str:
+    assumed = " (links assumed)" if gang.get("linksAssumed") else ""
+    return f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted{assumed}" if gang["bandwidthMbS"] else ""
 
 
 def _facts(paper: tables.Paper, facts: Mapping[str, str]) -> None:

@@ -192,9 +192,9 @@ def placed(placement: placements.Placement) -> str:
     if placement.level != fabrics.NODE_LEVEL:
         place = f"{reasons.counted(nodes, 'node')} in {place}"
     gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
-    speed = (
-        f", predicted {placement.bandwidth_mb_s / 1000:.0f} GB/s for a collective" if placement.bandwidth_mb_s else ""
-    )
+    gpus += sum(count for grant in placement.grants for _, count in grant.accelerators)
+    mb_s, assumed = placement.bandwidth_mb_s, " (links assumed)" if placement.links_assumed else ""
+    speed = f", predicted {mb_s / 1000:.0f} GB/s for a collective{assumed}" if mb_s else ""
     return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
 
 

@@ -218,6 +218,10 @@ wording.define(
         f"waits up to {run_times.span(wait_s)} "
         f"for {wanted_mb_s / 1000:.0f} GB/s; {free_mb_s / 1000:.0f} GB/s is free now"
     ),
+    FasterAssumedLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
+        f"waits up to {run_times.span(wait_s)} "
+        f"for {wanted_mb_s / 1000:.0f} GB/s; {free_mb_s / 1000:.0f} GB/s is free now (links assumed)"
+    ),
     QuotaUsed=lambda used, nominal, borrow, need, minimum: (
         f"uses {_gpus(used)} of {nominal}+{borrow} GPUs and asks for {_gpus(need)} more"
         + f" for its minimum of {counted(minimum, 'pod')}" * bool(minimum)

@@ -269,6 +269,8 @@ class Nic:
         As the kernel names it: ``InfiniBand``, ``Ethernet``, or ``Unknown`` (AWS EFA); "" if the port was not read.
     link_down : bool
         No port of it carries data.
+    driver : str
+        The DRA driver that publishes it, where that is not the driver of the node's GPUs.
     """
 
     index: int
@@ -282,6 +284,7 @@ class Nic:
     kept_name: str = ""
     link_layer: str = ""
     link_down: bool = False
+    driver: str = ""
 
     @property
     def device_name(self) -> str:

@@ -1,5 +1,6 @@
 """One machine: its devices and how they are wired, as values."""
 
+import enum
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
@@ -10,6 +11,17 @@ MAX_GPUS = 16
 
 MAX_NICS = 32
 """NICs of a node: free NICs are a 32-bit mask."""
+
+
+class Links(enum.Enum):
+    """Where the links of a node come from, and so what a predicted bandwidth is worth."""
+
+    STATED = "stated"
+    """Muster's driver has read them, or a simulated fleet names the machine model."""
+    ASSUMED = "assumed"
+    """They are those of the machine model with the same GPUs. Every figure that rests on them is shown as assumed."""
+    UNKNOWN = "unknown"
+    """No bandwidth is predicted. Placement still prefers devices and nodes that are close to each other."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -54,6 +66,9 @@ class NodeTopology:
         Those that keep off pods that do not tolerate them, sorted.
     resources : tuple of (str, int)
         What else it has a number of for pods, sorted by name: ephemeral storage, huge pages, extended resources.
+    links : Links
+    network_mb_s : int
+        What each GPU is assumed to send to other nodes, MB/s; 0 where `nics` tell, or nothing does.
 
     Raises
     ------
@@ -78,6 +93,8 @@ class NodeTopology:
     cuda_version: str = ""
     taints: tuple[node_admission.Taint, ...] = ()
     resources: tuple[tuple[str, int], ...] = ()
+    links: Links = Links.STATED
+    network_mb_s: int = 0
 
     def __post_init__(self) -> None:
         turned = (link if link.a <= link.b else NvLink(link.b, link.a, link.links, link.gbps) for link in self.nvlinks)

@@ -4,18 +4,22 @@ A ring collective over nodes runs at the speed of the slower of two parts: the w
 beside the GPUs that a node contributes, divided by the oversubscription of the highest tier that the gang crosses.
 Nodes of one multi-node NVLink fabric (GB200 NVL72) count as one large node whose NICs add up.
 
+On machines with `Links.UNKNOWN` the figures only rank placements by distance. They are compared with those of other such
+machines alone, and no `Placement` carries them.
+
 References
 ----------
 nccl-tests, PERFORMANCE.md (bus bandwidth is the bandwidth of the slowest link of the ring).
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.model.nodes import Links
 from scheduler.placement import device_choice, scoring_policies
 from scheduler.snapshot import fleet_caches, shapes, snapshots, subsets, topologies, trees
 
@@ -220,8 +224,22 @@ def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]
 
 def outward(shape: shapes.NodeShape, mask: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes."""
-    linked = any(not nic.link_down for nic in shape.machine.nics)
+    if shape.machine.network_mb_s:
+        return mask.bit_count() * min(shape.machine.network_mb_s, *shape.tables.wires.slot_mbps)
+    linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # other drivers publish no speed
     return shape.nic_bandwidth(mask) if linked or not mask else HOST_NETWORK_MB_S
+
+
+@fleet_caches.per_fleet(1)
+def unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
+    """Return for each node whether its links are unknown."""
+    return np.array([shape.machine.links is Links.UNKNOWN for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
+
+
+def are_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
+    """Return whether the links between the GPUs of some grants are known, and some of them only assumed."""
+    links = {fleet.nodes[grant.node].links for grant in grants if grant.mask}
+    return Links.ASSUMED in links and Links.UNKNOWN not in links
 
 
 def unions(

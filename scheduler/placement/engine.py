@@ -192,10 +192,15 @@ def _place_pod(search: searches.Search, gang: gangs.Gang) -> placements.Placemen
     grants = tuple(device_choice.grants(snapshot, wanted, choice.node, 1, rule, choice.gpu))
     fleet = snapshot.topology
     mb_s = 0
-    if wanted.kind is requests.RequestKind.WHOLE and wanted.gpus > 1:
+    if (
+        wanted.kind is requests.RequestKind.WHOLE
+        and wanted.gpus > 1
+        and not bandwidths.unknown_links(fleet)[choice.node]
+    ):
         mb_s = fleet.shapes[int(fleet.shape[choice.node])].bandwidth(grants[0].mask)
     cost = (("cost", choice.cost),)  # `explain` takes it apart
-    return placements.Placement(gang, grants, fleet.nodes[choice.node].name, fleet.tree.levels[-1], mb_s, cost)
+    node, assumed = fleet.nodes[choice.node].name, bandwidths.are_assumed(fleet, grants)
+    return placements.Placement(gang, grants, node, fleet.tree.levels[-1], mb_s, cost, links_assumed=assumed)
 
 
 def _place_gang(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:

@@ -36,7 +36,8 @@ class Placement:
     domain, level : str
         The tightest domain that holds all members, and its level.
     bandwidth_mb_s : int
-        Predicted bus bandwidth of a collective over all GPUs of the gang, MB/s; 0 for fewer than two GPUs.
+        Predicted bus bandwidth of a collective over all GPUs of the gang, MB/s; 0 for fewer than two GPUs, and where
+        the links of a node are unknown.
     terms : Terms
         Score of the choice.
     runners_up : tuple of Candidate
@@ -46,6 +47,8 @@ class Placement:
         own.
     wish : str
         Why it is where it is although another place had the better score, in words; "" for the place with the best score.
+    links_assumed : bool
+        The bandwidth rests on the links of a machine model, which nobody has read on these nodes.
     """
 
     gang: gangs.Gang
@@ -57,6 +60,7 @@ class Placement:
     runners_up: tuple[Candidate, ...] = ()
     choices: tuple[int, ...] = ()
     wish: str = ""
+    links_assumed: bool = False
 
     def members(self) -> Iterator[tuple[int, gangs.Role, snapshots.Grant]]:
         """Yield ``(rank, role, grant)`` of every placed pod in rank order."""

@@ -97,6 +97,8 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
     gpus, nics = machine.gpus, machine.nics
     nvlink = tuple(tuple(round(gbps * 1000) for gbps in row) for row in machine.link_gbps())
     slots = tuple(PCIE_MBPS.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS) for gpu in gpus)
+    if machine.links is nodes.Links.UNKNOWN:  # only distances tell such machines apart
+        slots = (UNKNOWN_PCIE_MBPS,) * len(gpus)
     apart = [[distances.between(a, b) for b in gpus] for a in gpus]
     edges = tuple(
         tuple(
@@ -148,10 +150,11 @@ def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
     """Return a hashable value that is equal exactly for machines of one shape."""
     places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
     gpus = tuple((g.model, g.numa, g.mig_enabled, g.shareable) for g in machine.gpus)
-    nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down) for nic in machine.nics)
+    nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
     paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_rails else ()
     links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))
-    return gpus, nics, paired, places, links, machine.nvswitches, machine.numa_distances, machine.sockets
+    whole = machine.nvswitches, machine.numa_distances, machine.sockets, machine.links, machine.network_mb_s
+    return gpus, nics, paired, places, links, *whole
 
 
 def _by_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:

@@ -58,3 +58,4 @@ class Plan:
     terms: tuple[tuple[str, int], ...] = ()
     runners_up: tuple[str, ...] = ()
     because: str = ""
+    links_assumed: bool = False

@@ -115,6 +115,7 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
         "observedDecision": plan.get("decision", 0),
         "pods": len(planned),
         "bandwidth": f"{mb_s / 1000:.0f}" if mb_s else "",
+        "links": "assumed" if mb_s and plan.get("linksAssumed") else None,
         "changedAt": now,
         "offer": offered,
         **({} if phase is Phase.WAITING else {"starts": None}),
@@ -202,6 +203,7 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         plan.get("domain", ""),
         plan.get("level", ""),
         plan.get("bandwidthMBs", 0),
+        links_assumed=plan.get("linksAssumed", False),
     )
 
 
@@ -214,6 +216,7 @@ def _plan(plan: plans.Plan, term: int) -> JsonDict:
         "domain": plan.domain,
         "level": plan.level,
         "bandwidthMBs": plan.bandwidth_mb_s,
+        "linksAssumed": plan.links_assumed,
         "terms": [{"name": name, "value": value} for name, value in plan.terms],
         "runnersUp": list(plan.runners_up),
         "pods": [_pod(pod) for pod in plan.pods],

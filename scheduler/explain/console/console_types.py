@@ -156,7 +156,10 @@ class NodeLink(Value, frozen=True):
 
 
 class Node(Value, frozen=True):
-    """A node with its devices; `closed` says why nothing new can start there, "" where it can."""
+    """A node with its devices; `closed` says why nothing new can start there, "" where it can.
+
+    `linksAre` is ``stated`` by the driver, ``assumed`` from the machine model, or ``unknown``.
+    """
 
     by: answer_types.Replica
     name: str
@@ -167,6 +170,7 @@ class Node(Value, frozen=True):
     use: answer_types.NodeUse
     devices: list[NodeDevice]
     links: list[NodeLink]
+    links_are: str = "stated"
 
 
 class Room(Value, frozen=True):

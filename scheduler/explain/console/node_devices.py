@@ -59,6 +59,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
             console_types.NodeLink(a=link.a, b=link.b, links=link.links, gbps=link.links * link.gbps)
             for link in hardware.nvlinks
         ],
+        links_are=hardware.links.value,
     )
 
 

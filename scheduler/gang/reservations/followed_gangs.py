@@ -154,6 +154,7 @@ def leaders(
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
         bandwidth_mb_s=role_choice.predict(fleet, grants, score, tiers),
         choices=(),
+        links_assumed=bandwidths.are_assumed(fleet, grants),
     )
 
 

@@ -76,6 +76,7 @@ def build(
         terms=placement.terms,
         runners_up=tuple(f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.rivals),
         because=gang.because,
+        links_assumed=placement.links_assumed,
     )
 
 

@@ -1,4 +1,4 @@
-"""Real machines with their true link matrices, by kind: for simulated fleets, tests and fakes.
+"""Real machines with their true link matrices, by kind: for simulated fleets, and for nodes whose links nobody publishes.
 
 CPU and memory are those of the vendor's own system or instance: hardware threads and all of the memory, less nothing
 for the operating system.
@@ -10,12 +10,12 @@ NVIDIA NVLink and NVSwitch product pages (links per GPU); AWS EC2 P4d instance p
 architecture (18 compute trays of four GPUs in one NVLink domain). Link speeds are what ``nvidia-smi nvlink -s`` reports.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, lru_cache
 from itertools import combinations
 
-from scheduler.model import devices, nodes
+from scheduler.model import devices, levels, names, nodes
 from scheduler.model.machine_models import gpu_models, layouts
 
 NVLINK_GBPS = {"Volta": 25.0, "Ampere": 25.0, "Hopper": 26.562, "Blackwell": 53.125}
@@ -86,18 +86,54 @@ def nvl72(rack: str, cluster_uuid: str, clique: int = 0) -> tuple[nodes.NodeTopo
     return tuple(tray.build("gb200-nvl72", f"{rack}-tray-{i:02d}") for i in range(TRAYS_PER_RACK))
 
 
-def assume(machine: nodes.NodeTopology) -> nodes.NodeTopology:
-    """Give a node of unknown wiring the NVLinks of the known machine with the same GPUs, if there is just one such wiring.
+def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None) -> nodes.NodeTopology:
+    """Return a node whose publisher gives no links with those of its machine model, or with `Links.UNKNOWN`.
 
-    For slices of drivers that do not publish NVLinks. GPUs are matched by position. Nodes that have links, and nodes
-    like no known machine, are returned as they are.
+    The machine model is the one that the label `names.MACHINE_MODEL` names, if it has as many GPUs; else the one with the same
+    GPUs, unless several are wired differently. GPUs are matched by position. The clique label gives the NVLink domain in
+    either case. No device is added, since the model's NICs can't be allocated. Nodes with links or without GPUs stay.
+
+    Parameters
+    ----------
+    labels : mapping, optional
+        Of the node; by default those of `machine`.
+
+    Examples
+    --------
+    >>> node = assume(plain("a", 8, gpu_models.H100_SXM5_80, 0, 0))
+    >>> node.links.value, round(node.link_gbps()[0][7]), node.network_mb_s
+    ('assumed', 478, 50000)
+    >>> assume(plain("b", 4, "GB300", 0, 0)).links.value
+    'unknown'
     """
-    models = [gpu.model.name for gpu in machine.gpus]
-    known = [make(kind, machine.name) for kind, make in KINDS.items()]
-    twins = [twin for twin in known if [gpu.model.name for gpu in twin.gpus] == models]
-    if machine.nvlinks or not twins or len({twin.nvlinks for twin in twins}) > 1:
+    if machine.nvlinks or not machine.gpus:
         return machine
-    return replace(machine, nvlinks=twins[0].nvlinks, nvswitches=twins[0].nvswitches)
+    labels = dict(machine.labels) if labels is None else labels
+    gpus, clique = machine.gpus, labels.get(levels.CLIQUE, "")
+    if clique and not clique.startswith(levels.NO_CLUSTER):
+        gpus = tuple(replace(gpu, fabric_id=clique) for gpu in gpus)
+    twin = _twin(tuple(gpu.model.name for gpu in gpus), labels.get(names.MACHINE_MODEL, ""))
+    if twin is None:
+        return replace(machine, gpus=gpus, links=nodes.Links.UNKNOWN)
+    return replace(
+        machine,
+        machine=machine.machine or twin.machine,
+        gpus=gpus,
+        nvlinks=twin.nvlinks,
+        nvswitches=twin.nvswitches,
+        links=nodes.Links.ASSUMED,
+        network_mb_s=sum(nic.gbps for nic in twin.nics) * 125 // len(gpus),
+    )
+
+
+@lru_cache(maxsize=256)
+def _twin(models: tuple[str, ...], kind: str) -> nodes.NodeTopology | None:
+    """Return the machine model of a name, or else the only one with these GPUs."""
+    if kind in KINDS and len((named := build(kind, kind)).gpus) == len(models):
+        return named
+    every = (build(each, each) for each in KINDS)
+    twins = [twin for twin in every if tuple(gpu.model.name for gpu in twin.gpus) == models]
+    return twins[0] if len({twin.nvlinks for twin in twins}) == 1 else None
 
 
 def _mesh(gpus: int, links: int) -> Links:

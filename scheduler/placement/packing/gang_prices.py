@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import requests
+from scheduler.model.nodes import Links
 from scheduler.placement import bandwidths, placements, scoring_policies
 from scheduler.placement.packing import packs
 from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
@@ -121,7 +122,9 @@ def prices(
     speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts)
     total = np.add.reduceat(gpus, starts)
     terms = np.zeros((len(TERMS), len(packs)), dtype=np.int64)
-    terms[0] = total * _shortfall(fleet, pod, gangs.devices, int(total[0]), speed)
+    unknown = np.logical_or.reduceat(bandwidths.unknown_links(fleet)[nodes], starts)
+    terms[0] = total * _shortfall(fleet, pod, gangs.devices, int(total[0]), speed, unknown)
+    speed = np.where(unknown, 0, speed)
     terms[1:3] = _losses(snapshot, nodes, gpus, starts)
     terms[3] = 1000 * _span(fleet, nodes, starts)
     weights = scoring_policies.gang_weights(gangs)
@@ -146,23 +149,33 @@ def _flat(packs: Sequence[packs.Pack]) -> tuple[Ints, Ints, Ints]:
 
 
 def _shortfall(
-    fleet: topologies.Topology, pod: demands.Demand, rule: scoring_policies.DeviceRule, gpus: int, speed: Ints
+    fleet: topologies.Topology,
+    pod: demands.Demand,
+    rule: scoring_policies.DeviceRule,
+    gpus: int,
+    speed: Ints,
+    unknown: NDArray[np.bool_],
 ) -> Ints:
-    """Return by how many per mille each speed falls short of the best."""
-    best = best_possible(fleet, pod.request.gpu_models, rule, gpus)
-    return np.clip(1000 - 1000 * speed // best, 0, 1000) if best else np.zeros_like(speed)
+    """Return by how many per mille each speed falls short of the best; where links are `unknown`, of the best of those."""
+    models = pod.request.gpu_models
+    best = np.where(unknown, best_possible(fleet, models, rule, gpus, True), best_possible(fleet, models, rule, gpus))
+    return np.where(best > 0, np.clip(1000 - 1000 * speed // np.maximum(best, 1), 0, 1000), 0)
 
 
 @fleet_caches.per_fleet(4096)
 def best_possible(
-    fleet: topologies.Topology, models: tuple[str, ...], rule: scoring_policies.DeviceRule, gpus: int
+    fleet: topologies.Topology,
+    models: tuple[str, ...],
+    rule: scoring_policies.DeviceRule,
+    gpus: int,
+    unknown: bool = False,
 ) -> int:
     """Return a bandwidth that no placement of `gpus` GPUs exceeds on the empty fleet, MB/s; 0 for fewer than two.
 
     Notes
     -----
     The best of: one node with that many GPUs; one multi-node NVLink fabric with that many; NICs of the whole node over
-    a network that is not oversubscribed.
+    a network that is not oversubscribed. Machines count if their links are known, or with `unknown` if they are not.
     """
     table = bandwidths.rates(fleet, rule)
     best = 0
@@ -171,6 +184,8 @@ def best_possible(
     for row, shape in enumerate(fleet.shapes):
         names = {gpu.model.name for gpu in shape.machine.gpus}
         if gpus < 2 or not names or (models and not names & set(models)):
+            continue
+        if (shape.machine.links is Links.UNKNOWN) != unknown:
             continue
         alone = int(shape.peak_table[gpus, -1]) if gpus <= shape.gpus else 0
         linked = bool(fabrics & set(table.fabric[fleet.shape == row].tolist()))

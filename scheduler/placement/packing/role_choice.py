@@ -111,6 +111,7 @@ def answer(
         bandwidth_mb_s=predict(fleet, grants, score, tiers),
         terms=_sum_terms(chosen),
         runners_up=_runners_up(fleet, chosen[0]),
+        links_assumed=bandwidths.are_assumed(fleet, grants),
     )
 
 
@@ -126,7 +127,10 @@ def _sum_terms(chosen: Sequence[Chosen]) -> placements.Terms:
 def predict(
     fleet: topologies.Topology, grants: Sequence[snapshots.Grant], score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> int:
-    """Predict the bandwidth of the collective over the whole GPUs of some grants, MB/s; 0 with shares or partitions."""
+    """Predict the bandwidth of the collective over the whole GPUs of some grants, MB/s.
+
+    It is 0 with shares or partitions, and where the links of a node are unknown.
+    """
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
         return 0
     masks: dict[int, int] = {}
@@ -134,6 +138,8 @@ def predict(
         masks[grant.node] = masks.get(grant.node, 0) | grant.mask
     nodes = np.array(sorted(masks), dtype=np.int64)
     used = np.array([masks[node] for node in sorted(masks)], dtype=np.int64)
+    if bandwidths.unknown_links(fleet)[nodes[used > 0]].any():
+        return 0
     start = np.zeros(1, dtype=np.int64)
     return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start)[0])
 

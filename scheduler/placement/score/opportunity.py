@@ -23,6 +23,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import requests
+from scheduler.placement import bandwidths
 from scheduler.placement.pricing import partition_prices, price_tables
 from scheduler.placement.score import feasible, fragmentation, published, tables
 from scheduler.snapshot import demands, snapshots
@@ -109,10 +110,12 @@ def _fragmentation(t: tables.Tables, free: Ints, cpu: Ints, after: Ints, w: dema
 
 def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
     """Return by how many per mille the best ring on each node falls short of the best of the fleet."""
-    best = t.rings.best(w, s.topology)
-    if not best:
+    if w.gpus < 2:
         return np.zeros(len(nodes), dtype=np.int64)
-    return 1000 - np.minimum(1000, 1000 * t.rings.speed(s, w, nodes) // best)
+    best = np.full(len(nodes), t.rings.best(w, s.topology), dtype=np.int64)
+    if (unknown := bandwidths.unknown_links(s.topology)[nodes]).any():
+        best[unknown] = t.rings.best(w, s.topology, unknown=True)
+    return np.where(best > 0, 1000 - np.minimum(1000, 1000 * t.rings.speed(s, w, nodes) // np.maximum(best, 1)), 0)
 
 
 def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints) -> Ints:

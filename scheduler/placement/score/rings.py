@@ -5,6 +5,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.placement import bandwidths
 from scheduler.snapshot import demands, snapshots, topologies
 
 Ints = NDArray[np.int64]
@@ -29,17 +30,19 @@ class Rings:
     masks: Ints
     sizes: Ints
 
-    def best(self, wanted: demands.Demand, fleet: topologies.Topology) -> int:
+    def best(self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False) -> int:
         """Return the widest ring that the empty fleet has for one pod, MB/s; 0 if there is nothing to choose.
 
         Notes
         -----
-        One look per shape: the eligible GPUs of a shape are the same on all of its machines that take the pod.
+        One look per shape: the eligible GPUs of a shape are the same on all of its machines that take the pod. Machines
+        count if their links are known, or with `unknown` if they are not.
         """
         if wanted.gpus < 2:
             return 0
         nodes = np.arange(len(fleet.nodes)) if wanted.admitted is None else np.flatnonzero(wanted.admitted.both)
         first = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]]
+        first = first[bandwidths.unknown_links(fleet)[first] == unknown]
         return max((int(self._at(fleet, n, wanted, int(fleet.all_gpus[n]))) for n in first.tolist()), default=0)
 
     def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:

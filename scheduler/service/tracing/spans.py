@@ -135,6 +135,7 @@ class Spans(observers.Listener):
             "muster.domain": placed.domain,
             "muster.level": placed.level,
             "muster.bandwidth_mb_s": placed.bandwidth_mb_s,
+            "muster.links_assumed": placed.links_assumed,
             "muster.refill": isinstance(effect, effects.Refill),
         }
         plan = FinishedSpan("plan", now - seconds, now, attributes)

@@ -17,7 +17,7 @@ export function gang(answer, room) {
       "Asks for": answer.roles.map((role) => `${role.name}: ${role.count}${role.asks && ` × ${role.asks}`}`).join("; "),
       "Tenant": line.tenant && `${line.tenant}, priority ${line.priority}`,
       "Domain": line.domain && `${line.level} ${line.domain}`,
-      "Bandwidth": line.bandwidthMbS ? `${Math.round(line.bandwidthMbS / 1000)} GB/s predicted` : "",
+      "Bandwidth": line.bandwidthMbS ? `${Math.round(line.bandwidthMbS / 1000)} GB/s predicted${line.linksAssumed ? " (links assumed)" : ""}` : "",
       "Decision": answer.decisionId,
     }),
     ...section("Kept for it", answer.kept, ["Node", "Free at", "Used by"], (node) => [nodeLink(node.node), node.freeAt, links(node.usedBy)]),
@@ -58,8 +58,8 @@ export function node(answer) {
       device.memoryUsedMib === null ? "not known" : `${Math.round(device.memoryUsedMib / 1024)} GiB`,
       links(device.gangs),
     ]),
-    element("h3", {}, "NVLink"),
-    isLinked ? matrix(answer) : element("p", { class: "quiet" }, "No NVLinks between these GPUs."),
+    element("h3", {}, answer.linksAre === "assumed" ? "NVLink (assumed from the machine model)" : "NVLink"),
+    isLinked ? matrix(answer) : element("p", { class: "quiet" }, answer.linksAre === "unknown" ? "The links between these devices are unknown." : "No NVLinks between these GPUs."),
   ];
 }
 
