@@ -64,7 +64,7 @@ async def create(
     begin = time.monotonic()
     made = [body for bodies in nodes.bodies(fleet, minor) for body in bodies]
     async with asyncio.timeout(CREATE_S):
-        await _each(made, lambda body: _create(api, body), "objects created", progress)
+        await _each([*nodes.classes(fleet), *made], lambda body: _create(api, body), "objects created", progress)
     created = time.monotonic()
     await ready(api, fleet, progress, ready_s)
     return Created(len(fleet), len(made) - len(fleet), created - begin, time.monotonic() - created)

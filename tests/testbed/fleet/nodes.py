@@ -15,7 +15,7 @@ import orjson
 from scheduler.model import nodes
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
-from tests.testbed.fleet import presets
+from tests.testbed.fleet import presets, vendor_slices
 
 BLOCK_LABEL, RACK_LABEL = "muster.dev/block", "muster.dev/rack"
 FLEET_LABEL = "muster.dev/simulated"
@@ -53,7 +53,15 @@ def bodies(fleet: presets.Fleet, minor: int = NEWEST) -> Iterator[tuple[Body, ..
         The server is Kubernetes 1.`minor`: decides how the slices are laid out.
     """
     for member in fleet.members():
-        yield tuple(_filled(member, each) for each in _templates(fleet.name, member.kind, member.clique, minor))
+        yield tuple(
+            _filled(member, each) for each in _templates(fleet.name, member.kind, member.clique, minor, fleet.driver)
+        )
+
+
+def classes(fleet: presets.Fleet) -> tuple[Body, ...]:
+    """Return the DeviceClass that comes with another driver than Muster's."""
+    theirs = fleet.driver == vendor_slices.NVIDIA
+    return (_body(vendor_slices.CLASSES, vendor_slices.device_class(fleet.driver)),) if theirs else ()
 
 
 def _filled(member: presets.Member, template: Body) -> Body:
@@ -65,10 +73,14 @@ def _filled(member: presets.Member, template: Body) -> Body:
 
 
 @functools.cache
-def _templates(fleet: str, kind: str, clique: str, minor: int) -> tuple[Body, ...]:
+def _templates(fleet: str, kind: str, clique: str, minor: int, driver: str) -> tuple[Body, ...]:
     """Return the objects of a kind of node with marks for the names."""
     made = machine(presets.Member(**MARKS, kind=kind, clique=clique))
-    published = node_slices.encode(made, form=node_slices.layout(minor))
+    if driver == vendor_slices.NVIDIA:
+        made = dataclasses.replace(made, labels=(*made.labels, *vendor_slices.nvidia_labels(made).items()))
+        published = [vendor_slices.resource_slice(driver, made.name, vendor_slices.nvidia(made))]
+    else:
+        published = node_slices.encode(made, form=node_slices.layout(minor))
     return _body(NODES, _node(made, fleet)), *(_body(SLICES, _labelled(item, fleet)) for item in published)
 
 

@@ -6,12 +6,14 @@ alone says which rack is meant.
 
 import uuid
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from scheduler.model import claims
 from scheduler.model.machine_models import catalog
 
 ZONES = ("zone-a", "zone-b")
 NVL72 = "gb200-nvl72"
+DRIVERS = (claims.DRIVER, "gpu.nvidia.com")
 DOMAINS = uuid.UUID("6d757374-6572-4000-8000-000000000000")
 """Namespace of the made-up identities of NVLink fabrics."""
 
@@ -44,10 +46,14 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Fleet:
-    """Blocks of racks; the zone of a block is its number's turn."""
+    """Blocks of racks; the zone of a block is its number's turn.
+
+    `driver` publishes the GPUs: Muster's, or ``gpu.nvidia.com`` with the labels of GPU feature discovery and its DeviceClass.
+    """
 
     name: str
     blocks: tuple[tuple[Rack, ...], ...]
+    driver: str = claims.DRIVER
 
     def __len__(self) -> int:
         return sum(rack.nodes for block in self.blocks for rack in block)
@@ -90,13 +96,22 @@ PRESETS = {"fleet_16": fleet_16, "fleet_500": fleet_500, "fleet_5000": fleet_500
 def read(text: str) -> Fleet:
     """Return a preset by its name, or a fleet of ``KIND=COUNT`` with commas, in racks of eight (NVL72: eighteen).
 
+    After ``@`` may follow the driver that publishes the GPUs.
+
     >>> len(read("hgx-h100=10,gb200-nvl72=18"))
     28
+    >>> read("fleet_16@gpu.nvidia.com").driver
+    'gpu.nvidia.com'
 
     Raises
     ------
     ValueError
     """
+    machines, at, driver = text.partition("@")
+    if at and driver not in DRIVERS:
+        raise ValueError(f"fleet {text!r}: the driver is one of {', '.join(DRIVERS)}")
+    if at:
+        return replace(read(machines), driver=driver)
     if text in PRESETS:
         return PRESETS[text]
     made = tuple(_block(*part.partition("=")[::2]) for part in text.split(",") if part)

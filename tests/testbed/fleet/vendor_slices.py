@@ -1,0 +1,129 @@
+"""Devices, slices and DeviceClasses in the form in which the DRA drivers of other projects publish them.
+
+The names and types of attributes follow the source of each driver, as `scheduler.model.resource_slices.vendors` lists it.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from scheduler.model import nodes
+from scheduler.model.machine_models import gpu_models
+
+NVIDIA, AMD, INTEL, GAUDI = "gpu.nvidia.com", "gpu.amd.com", "gpu.intel.com", "gaudi.intel.com"
+TPU, DRANET = "tpu.google.com", "dra.net"
+BUS, ROOT = "resource.kubernetes.io/pciBusID", "resource.kubernetes.io/pcieRoot"
+CLASSES = "/apis/resource.k8s.io/v1/deviceclasses"
+
+PRODUCTS = {model.name: product for product, model in gpu_models.PRODUCTS.items()}
+
+Json = dict[str, Any]
+
+
+def device(name: str, attributes: Mapping[str, str | int | bool], **capacity: str) -> Json:
+    """Return an entry of a slice; the type of an attribute is that of its value."""
+    kinds = {str: "string", int: "int", bool: "bool"}
+    entry = {"name": name, "attributes": {key: {kinds[type(value)]: value} for key, value in attributes.items()}}
+    return entry | ({"capacity": {key: {"value": value} for key, value in capacity.items()}} if capacity else {})
+
+
+def resource_slice(driver: str, node: str, devices: Sequence[Json]) -> Json:
+    """Return the only slice of a driver on a node."""
+    pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+    spec = {"driver": driver, "nodeName": node, "pool": pool, "devices": list(devices)}
+    metadata = {"name": f"{node}-{driver}"}
+    return {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+
+
+def device_class(driver: str) -> Json:
+    """Return the DeviceClass that the chart of a driver installs."""
+    expression = f"device.driver == '{driver}'"
+    if driver == NVIDIA:
+        expression += f" && device.attributes['{driver}'].type == 'gpu'"
+    spec = {"selectors": [{"cel": {"expression": expression}}]}
+    return {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": driver}, "spec": spec}
+
+
+def nvidia(machine: nodes.NodeTopology) -> list[Json]:
+    """Return the GPUs of a machine without links, NUMA nodes and NICs."""
+    return [
+        device(
+            gpu.name,
+            {
+                "type": "gpu",
+                "uuid": gpu.uuid,
+                "productName": PRODUCTS[gpu.model.name],
+                "brand": gpu.model.brand,
+                "architecture": gpu.model.architecture,
+                BUS: gpu.pci_bus_id,
+                ROOT: gpu.pcie_root,
+            },
+            memory=f"{gpu.model.memory_mib}Mi",
+        )
+        for gpu in machine.gpus
+    ]
+
+
+def nvidia_labels(machine: nodes.NodeTopology) -> dict[str, str]:
+    """Return the labels of GPU feature discovery."""
+    product = PRODUCTS[machine.gpus[0].model.name].replace(" ", "-")
+    count = str(len(machine.gpus))
+    return {"nvidia.com/gpu.present": "true", "nvidia.com/gpu.product": product, "nvidia.com/gpu.count": count}
+
+
+def _bus(index: int) -> str:
+    return f"{0x10 + 8 * index:02x}"
+
+
+def _position(index: int) -> dict[str, str]:
+    """Return an address; two devices share a root complex."""
+    return {BUS: f"0000:{_bus(index)}:00.0", ROOT: f"pci0000:{_bus(index // 2 * 2)}"}
+
+
+def amd(count: int = 8, kind: str = "amdgpu") -> list[Json]:
+    """Return MI300X, four on a NUMA node; or with ``amdgpu-partition`` eight partitions of each."""
+    each = 1 if kind == "amdgpu" else 8
+    common = {"type": kind, "productName": "AMD_Instinct_MI300X_OAM", "deviceID": "0x74a1"}
+    return [
+        device(
+            f"gpu-{card + 1}-{card + 128}",
+            {**common, "numaNode": card // 32, **_position(card // 8)},
+            memory=f"{192 // each}Gi",
+            computeUnits=str(304 // each),
+        )
+        for card in range(0, 8 * count, 8 // each)
+    ]
+
+
+def intel(count: int = 8) -> list[Json]:
+    """Return Data Center GPUs Max 1550."""
+    common = {"type": "gpu", "model": "Max 1550", "family": "Data Center Max", "driver": "i915", "sriov": True}
+    return [
+        device(f"0000-{_bus(i)}-00-0-0x0bd5", {**common, **_position(i)}, memory="131072Mi", millicores="1k")
+        for i in range(count)
+    ]
+
+
+def gaudi(node: str, count: int = 8) -> list[Json]:
+    """Return Gaudi 3 accelerators."""
+    common = {"model": "Gaudi3", "healthy": True}
+    return [
+        device(f"0000-{_bus(i)}-00-0-0x1060", {**common, "serial": f"{node}-{i}", ROOT: _position(i)[ROOT]})
+        for i in range(count)
+    ]
+
+
+def tpu(node: str, count: int = 4) -> list[Json]:
+    """Return the chips of a TPU v6e host."""
+    common = {"uuid": f"tpu-{node}", "tpuGen": "v6e", "brand": "Google", "accelerator": "tpu-v6e-slice"}
+    return [device(str(i), {**common, "index": i, "chipCount": count, "topology": "4x4"}) for i in range(count)]
+
+
+def dranet(node: str, roots: Sequence[str]) -> list[Json]:
+    """Return an RDMA NIC for each of some root complexes, after an Ethernet NIC on the first and a virtual interface."""
+    nics = [device("net-bridge", {"dra.net/ifName": "br0", "dra.net/virtual": True, "dra.net/rdma": False})]
+    for i, root in enumerate((roots[0], *roots)):
+        own = {"ifName": f"eth{i}", "pciAddress": f"0001:{i:02x}:00.0", "mac": f"{node}-{i}", "rdma": i > 0}
+        nics.append(
+            device(f"pci-0001-{i:02x}-00-0", {f"dra.net/{key}": value for key, value in own.items()} | {ROOT: root})
+        )
+    return nics
