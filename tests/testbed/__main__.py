@@ -41,7 +41,7 @@ def main() -> None:
     "--controllers",
     default="jobset,kueue,lws",
     show_default=True,
-    help="Which of jobset, kueue, lws to run, with commas; none for none.",
+    help=f"Which of {', '.join(serve.CONTROLLERS)} to run, with commas; none for none.",
 )
 @click.option(
     "--own-network", is_flag=True, help="Pods can call the API server; nothing outside can be reached. Needs root."
@@ -135,7 +135,7 @@ def build_command() -> None:
     """Build all parts that tests need, which takes half an hour the first time."""
     try:
         for version in versions.ASSUMED:
-            build.everything(version, tuple(versions.PINS["tool"]), real=True, report=_elapsed())
+            build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=_elapsed())
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error
 

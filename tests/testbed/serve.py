@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import shutil
 import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import psutil
 
 from scheduler.common.apiserver import client
 from tests.testbed import clusters, homes
-from tests.testbed.controllers import jobset, kueue, lws
+from tests.testbed.controllers import jobset, kueue, lws, operators
 from tests.testbed.fleet import create, presets
 from tests.testbed.parts import kwok
 
-CONTROLLERS = {"jobset": jobset.start, "kueue": kueue.start, "lws": lws.start}
+CONTROLLERS: dict[str, Callable[[clusters.Cluster], object]] = {
+    "jobset": jobset.start,
+    "kueue": kueue.start,
+    "lws": lws.start,
+    **{name: functools.partial(operators.start, name) for name in operators.PROJECTS},
+}
 STARTING, READY, FAILED = "starting", "ready", "failed"
 
 

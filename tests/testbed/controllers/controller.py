@@ -107,7 +107,7 @@ async def started(home: Cluster, wanted: Controller) -> Running:
     seat = _seat(home, wanted.name)
     objects = webhooks.by_url(objects, seat.webhook, home.authority.ca.read_bytes())
     async with await client.Client.connect(home.kubeconfig) as api:
-        await _install(api, home, seat, objects)
+        await install(api, home, seat.folder, objects)
         part = _process(home, wanted, seat)
         await manifests.apply(api, manifests.of_kind(objects, manifests.WEBHOOKS))
         await webhooks.answer(api, wanted.probe, wanted.mark)
@@ -139,10 +139,11 @@ def _ready(seat: Seat) -> bool:
         return bool(said.status == 200)
 
 
-async def _install(api: client.Client, home: Cluster, seat: Seat, objects: Sequence[JsonDict]) -> None:
+async def install(api: client.Client, home: Cluster, folder: Path, objects: Sequence[JsonDict]) -> None:
+    """Apply the objects of a project, and write the kubeconfig of its service account into a folder."""
     await manifests.apply(api, manifests.outside_pods(objects))
     token = await _token(api, *manifests.account(objects))
-    kubeconfig.write(seat.folder / "kubeconfig", home.server, home.authority.ca, token)
+    kubeconfig.write(folder / "kubeconfig", home.server, home.authority.ca, token)
 
 
 async def _token(api: client.Client, namespace: str, name: str) -> str:

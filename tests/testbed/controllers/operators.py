@@ -1,0 +1,53 @@
+"""Kubeflow's MPI operator and training operator, and KubeRay: their own controllers, CRDs and RBAC rules, without webhooks.
+
+``harness/operators/main.go`` says how the program differs from the released ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from scheduler.common.apiserver import client
+from tests.testbed import build
+from tests.testbed.controllers import controller, manifests
+from tests.testbed.machine import process
+
+
+@dataclass(frozen=True, slots=True)
+class Project:
+    """The kustomization that installs an operator, its flags, and the objects that are left out."""
+
+    kustomization: str
+    flags: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
+
+
+TRAINING_KINDS = ("pytorchjob", "tfjob", "jaxjob", "xgboostjob", "paddlejob")
+PROJECTS = {
+    "mpi-operator": Project("manifests/overlays/standalone"),
+    "training-operator": Project(
+        "manifests/overlays/standalone",
+        tuple(f"--enable-scheme={kind}" for kind in TRAINING_KINDS),
+        without=("mpijobs.kubeflow.org",),  # the MPI operator has another version under that name
+    ),
+    "kuberay": Project("config/default"),
+}
+
+
+def start(name: str, home: controller.Cluster, *flags: str) -> process.Process:
+    """Install and start an operator. It has no probe: objects that come before it has synced are reconciled after that."""
+    project, folder = PROJECTS[name], home.folder / name
+    if not (folder / "kubeconfig").exists():
+        folder.mkdir(exist_ok=True)
+        asyncio.run(_install(home, name))
+    argv = [str(build.operators_program()), name, *project.flags, *flags]
+    return home.parts.start(name, argv, env={"KUBECONFIG": str(folder / "kubeconfig")})
+
+
+async def _install(home: controller.Cluster, name: str) -> None:
+    project = PROJECTS[name]
+    objects = manifests.rendered(build.kubectl(), build.operators_program().parent / name / project.kustomization)
+    objects = [each for each in objects if each["metadata"]["name"] not in project.without]
+    async with await client.Client.connect(home.kubeconfig) as api:
+        await controller.install(api, home, home.folder / name, objects)
