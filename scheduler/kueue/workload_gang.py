@@ -32,7 +32,13 @@ PLAIN = (well_known.KUEUE_POD_GROUP, "Pod")
 
 POD_SET = plain_pods.POD_SET
 
-WISHES = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.MIN_MEMBER)
+WISHES = (
+    names.REQUIRED_LEVEL,
+    names.PREFERRED_LEVEL,
+    names.MIN_MEMBER,
+    well_known.KUEUE_REQUIRED,
+    well_known.KUEUE_PREFERRED,
+)
 """Annotations that are read from the templates of pod sets."""
 
 
@@ -507,8 +513,11 @@ def _role(
 ) -> gangs.Role:
     where = f"Workload {asked.key}, pod set {podset.name}"
     said = annotations.read(podset.template.annotations, where, whole=False)
+    notes = podset.template.annotations  # without its feature gate for topology, Kueue makes no request of them
     constraint = gangs.TopologyConstraint(
-        said.required or podset.request.required, said.preferred or podset.request.preferred, podset.request.group
+        said.required or podset.request.required or notes.get(well_known.KUEUE_REQUIRED, ""),
+        said.preferred or podset.request.preferred or notes.get(well_known.KUEUE_PREFERRED, ""),
+        podset.request.group or notes.get(well_known.KUEUE_SET_GROUP, ""),
     )
     pod = replace(podset.template, namespace=asked.namespace)
     slices = podset.request.layers

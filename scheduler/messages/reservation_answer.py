@@ -7,7 +7,7 @@ from typing import Any
 from scheduler.common.apiserver import timestamps
 from scheduler.model import names
 from scheduler.objects import kueue
-from scheduler.workloads import identities
+from scheduler.workloads import identities, well_known
 
 RETRY_S = (5, 600)
 """Least and greatest delay of a retry in seconds."""
@@ -118,14 +118,15 @@ def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = 
     if isinstance(answer, Start) and not answer.provisional:
         counted = answer.podsets - {answer.late}
         size = sum(podset.count for podset in workload.podsets if podset.name in counted)
+        name = workload.name if answer.gang else ""
         if workload.of_plain_pods:
             # They have both from the webhook, and no template shows that. Another value would end the Workload for good.
             answer = replace(answer, gang="", decision_id="")
-        status["podSetUpdates"] = [_update(podset, answer, size) for podset in workload.podsets]
+        status["podSetUpdates"] = [_update(podset, answer, size, name) for podset in workload.podsets]
     return status
 
 
-def _update(podset: kueue.PodSet, start: Start, size: int) -> dict[str, Any]:
+def _update(podset: kueue.PodSet, start: Start, size: int, workload: str) -> dict[str, Any]:
     """Return what the pods of a pod set get on their way: the gang, the decision, and for people the domain.
 
     Kueue does not start a job whose template already says something else under one of the keys, so what the template
@@ -135,6 +136,7 @@ def _update(podset: kueue.PodSet, start: Start, size: int) -> dict[str, Any]:
     """
     there = podset.template.annotations
     notes = _new(names.DECISION, start.decision_id, there) | _new(names.DOMAIN, start.domain, there)
+    notes |= _new(well_known.KUEUE_WORKLOAD, workload, there)  # Kueue writes it only with its feature gate for topology
     if podset.name in start.podsets and names.GANG_NAME not in {**there, **podset.template.labels}:
         notes |= {names.GANG_NAME: start.shared_name, names.GANG_SIZE: str(size)} | _new(names.ROLE, podset.name, there)
         notes |= _new(names.LATE_POD, names.THIS_POD if podset.name == start.late else start.late, there)

@@ -155,6 +155,8 @@ class Workload:
         Its job has succeeded or failed. A Workload also finishes when its job goes on with another one.
     judged : bool
         Kueue has written the condition QuotaReserved, which says why there is no quota.
+    refusal : str
+        The message of that condition while it is False.
     """
 
     namespace: str
@@ -179,6 +181,7 @@ class Workload:
     requeue_overruled: bool = False
     ended: bool = False
     judged: bool = False
+    refusal: str = ""
 
     @property
     def key(self) -> str:
@@ -256,6 +259,7 @@ def read_workload(item: JsonObject) -> Workload:
     }
     where = f"Workload {metadata['namespace']}/{metadata['name']}"
     true = {each["type"]: each for each in status.get("conditions") or () if each["status"] == "True"}
+    quota = [each for each in status.get("conditions") or () if each["type"] == "QuotaReserved"]
     done = {each["name"]: each["count"] for each in status.get("reclaimablePods") or ()}
     return Workload(
         namespace=metadata["namespace"],
@@ -281,7 +285,8 @@ def read_workload(item: JsonObject) -> Workload:
         unclaimed=is_unclaimed(metadata),
         requeue_overruled="Requeued" not in true and _manages_requeued(metadata),
         ended=true.get("Finished", {}).get("reason") in ("Succeeded", "Failed"),
-        judged=any(each["type"] == "QuotaReserved" for each in status.get("conditions") or ()),
+        judged=bool(quota),
+        refusal=next((each.get("message") or "" for each in quota if each["status"] == "False"), ""),
     )
 
 

@@ -51,6 +51,7 @@ class Reason(enum.Enum):
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
     QUOTA_NOT_APPLIED = ("QuotaNotApplied", "Warning", "Reading")
+    WORKLOAD_INADMISSIBLE = ("WorkloadInadmissible", "Warning", "Reading")
     DEVICE_CONFLICT = ("DeviceConflict", "Warning", "Verifying")
     DEVICE_NOT_OWNED = ("DeviceNotOwned", "Warning", "Verifying")
 

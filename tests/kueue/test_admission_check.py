@@ -19,6 +19,9 @@ __all__ = ["desk"]  # fixtures
 
 START = reservation_answer.Start("job-ring", "7f3a", "rack r3", "rack r3")
 
+NAMED = {"kueue.x-k8s.io/workload": workload().name}
+"""What Kueue itself writes only with its feature gate for topology."""
+
 
 def test_a_workload_is_read() -> None:
     read = kueue.read_workload(WORKLOAD)
@@ -136,7 +139,7 @@ def test_start_makes_the_check_ready_with_what_the_pods_get(desk: admission_chec
             {
                 "name": "main",
                 "labels": {names.GANG: "job-ring"},
-                "annotations": {names.DECISION: "7f3a", names.DOMAIN: "rack r3"},
+                "annotations": {names.DECISION: "7f3a", names.DOMAIN: "rack r3", **NAMED},
             }
         ],
     }
@@ -151,7 +154,7 @@ def test_plain_pods_get_nothing_that_the_webhook_may_have_written_otherwise(desk
     """The pods of two Deployments have two decision ids, and Kueue ends a Workload whose update contradicts a pod."""
     desk.changed(dataclasses.replace(workload(), **plain), 0)
     [entry] = entries(desk.answered("u", START, 1))
-    assert entry["podSetUpdates"] == [{"name": "main", "labels": {}, "annotations": {names.DOMAIN: "rack r3"}}]
+    assert entry["podSetUpdates"] == [{"name": "main", "labels": {}, "annotations": {names.DOMAIN: "rack r3", **NAMED}}]
 
 
 def test_what_the_template_says_stays_and_nothing_is_said_emptily(desk: admission_check.CheckedWorkloads) -> None:
@@ -161,10 +164,10 @@ def test_what_the_template_says_stays_and_nothing_is_said_emptily(desk: admissio
     desk.changed(dataclasses.replace(pending, podsets=(dataclasses.replace(podset, template=template),)), 0)
     [entry] = entries(desk.answered("u", START, 1))
     [update] = entry["podSetUpdates"]
-    assert update["labels"] == {} and update["annotations"] == {names.DOMAIN: "rack r3"}
+    assert update["labels"] == {} and update["annotations"] == {names.DOMAIN: "rack r3", **NAMED}
     desk.changed(dataclasses.replace(pending, uid="v"), 0)
     [entry] = entries(desk.answered("v", dataclasses.replace(START, decision_id="", domain=""), 1))
-    assert entry["podSetUpdates"][0]["annotations"] == {}
+    assert entry["podSetUpdates"][0]["annotations"] == NAMED
 
 
 @pytest.mark.parametrize(("asked", "delay"), [(30, 30), (0, 5), (-1, 5), (1e9, 600), (7.9, 7)])

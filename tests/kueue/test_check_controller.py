@@ -137,7 +137,7 @@ async def test_the_old_version_is_spoken_where_no_newer_is_served(api: client.Cl
     async with checking(api, planner):
         entry = await until(lambda: ready(api))
         check = await api.get(paths.of(OLD, kueue.CHECKS, "", "place"))
-    assert entry["podSetUpdates"][0]["annotations"] == {"muster.dev/decision-id": "7f3a"}
+    assert entry["podSetUpdates"][0]["annotations"]["muster.dev/decision-id"] == "7f3a"
     assert check["status"]["conditions"][0]["status"] == "True" and planner.asked == ["default/job-ring"]
 
 

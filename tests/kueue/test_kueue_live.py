@@ -327,7 +327,7 @@ async def test_an_assignment_of_kueue_is_handed_over_and_respected(queue: Queue,
         hosts = [domain.values[0] for domain in podset.assignment.domains]
         assert len(hosts) == 2 and hosts in (racks[:2], racks[2:])
         [update] = entry["podSetUpdates"]
-        assert "nodeSelector" not in update and update["annotations"] == {names.DOMAIN: "rack r3"}
+        assert "nodeSelector" not in update and update["annotations"][names.DOMAIN] == "rack r3"
 
 
 async def test_a_check_with_parameters_is_not_active(queue: Queue) -> None:

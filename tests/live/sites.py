@@ -68,14 +68,14 @@ class Site:
         """Return whether the version has device taints; else nothing but the gate protects the devices."""
         return self.home.kubernetes.minor >= 36
 
-    def start(self, controllers: Sequence[str] = CONTROLLERS) -> None:
-        """Start everything but the control plane itself."""
+    def start(self, controllers: Sequence[str] = CONTROLLERS, *options: str) -> None:
+        """Start everything but the control plane itself; `options` are Muster's."""
         if self.fleet:
             kwok.start(self.home, without=("pod-complete",))
         asyncio.run(self._furnish())
         for name in controllers:
             self._controller(name)
-        self.start_muster()
+        self.start_muster(*options)
         asyncio.run(self._register())
         self.schedule()
 

@@ -15,7 +15,7 @@ from scheduler import policies
 from scheduler.cluster import fabric_file, fleet, node_domains, world
 from scheduler.common.apiserver import client, errors
 from scheduler.gang import decision_machine, queue_config
-from scheduler.kueue import check_controller, reservations
+from scheduler.kueue import check_controller, inadmissible_workloads, reservations
 from scheduler.lifecycle.views import gang_views
 from scheduler.policies import quota_documents, quota_files
 from scheduler.record import journals
@@ -143,6 +143,7 @@ class Term:
         await loop.begin_in_steps(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
         if self.number:
             planner.listen(check)
+            inadmissible_workloads.report(self.known, recorder.record)
         loop.turn()
         self._log_fleet(loop.compiled)
         async with asyncio.TaskGroup() as group:

@@ -21,6 +21,7 @@ FRAMEWORKS = {  # integration, and its webhooks; the LeaderWorkerSet integration
     "jobset.x-k8s.io/jobset": ("jobset",),
     "leaderworkerset.x-k8s.io/leaderworkerset": ("leaderworkerset", "pod"),
     "pod": ("pod",),
+    "deployment": ("deployment", "pod"),
 }
 OWN = ("clusterqueue", "cohort", "resourceflavor", "workload")
 PROBE = {"apiVersion": VERSION, "kind": "ResourceFlavor", "metadata": {"name": "webhook-probe"}}
@@ -39,24 +40,29 @@ def start(
     device_class: str = "gpu.muster.dev",
     resource: str = "muster.dev/gpu",
     frameworks: Sequence[str] = ("batch/job", "jobset.x-k8s.io/jobset"),
+    settings: Mapping[str, Any] | None = None,
 ) -> controller.Running:
-    """Start Kueue for some of its integrations; with that of pods, every pod of the cluster passes its webhook."""
+    """Start Kueue for some of its integrations; with that of pods, every pod of the cluster passes its webhook.
+
+    `settings` replace fields of its configuration.
+    """
     unknown = set(frameworks) - set(FRAMEWORKS)
     if unknown:
         raise LookupError(f"Kueue's integrations {sorted(unknown)} are not set up here; known: {sorted(FRAMEWORKS)}")
     wanted = controller.Controller(
         "kueue",
-        functools.partial(_config, Devices(device_class, resource), tuple(frameworks)),
+        functools.partial(_config, Devices(device_class, resource), tuple(frameworks), settings or {}),
         PROBE,
         ("metadata", "finalizers"),
-        flags=("--feature-gates=VisibilityOnDemand=false",),  # an aggregated API server that needs a pod network
         choose=functools.partial(_chosen, frameworks),
         wrap=_with_own_etc,
     )
     return controller.start(home, wanted)
 
 
-def _config(devices: Devices, frameworks: Sequence[str], seat: controller.Seat) -> dict[str, Any]:
+def _config(
+    devices: Devices, frameworks: Sequence[str], settings: Mapping[str, Any], seat: controller.Seat
+) -> dict[str, Any]:
     mapping = {"name": devices.resource, "deviceClassNames": [devices.device_class]}
     return {
         "apiVersion": "config.kueue.x-k8s.io/v1beta2",
@@ -69,6 +75,9 @@ def _config(devices: Devices, frameworks: Sequence[str], seat: controller.Seat) 
         "clientConnection": {"qps": 1000, "burst": 1000},
         "integrations": {"frameworks": list(frameworks)},
         "resources": {"deviceClassMappings": [mapping]},
+        **settings,
+        # The visibility API is an aggregated API server, which needs a pod network.
+        "featureGates": {"VisibilityOnDemand": False, **settings.get("featureGates", {})},
     }
 
 

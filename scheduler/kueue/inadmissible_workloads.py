@@ -1,0 +1,78 @@
+"""Workloads that Kueue can never admit, since it counts extended resources where Muster's webhook makes claims.
+
+Kueue asks no check about a Workload without quota, and its own message does not lead to the remedy. Its configuration is
+not in the API, so that message is the only evidence.
+"""
+
+import re
+from collections.abc import Callable
+
+from scheduler.cluster import mirror, world
+from scheduler.model import names
+from scheduler.objects import kueue, pods
+from scheduler.writer import kubernetes_events
+
+MANUAL = 'see "GPUs that are only in ResourceSlices" in docs/kueue.md'
+
+_EXCLUDING = re.compile(r'resource "([^"]+)": \d+')
+_UNMAPPED = re.compile(r"DeviceClass (\S+) is not mapped")
+_UNCOVERED = re.compile(r"resource (\S+/\S+) unavailable in ClusterQueue")
+
+Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+
+
+def obstacle(workload: kueue.Workload, known: world.World) -> str:
+    """Say why Kueue can never admit a Workload as it is configured, and what helps; "" where nothing shows that."""
+    assigned = any(podset.assignment for podset in workload.podsets)
+    if workload.admitted or not (workload.refusal or assigned):
+        return ""
+    defaults, templates = known.pod_defaults(workload.namespace), [podset.template for podset in workload.podsets]
+    asked = {resource for template in templates for resource, count in template.extended if count}
+    for resource in sorted(asked if assigned else asked.intersection(_EXCLUDING.findall(workload.refusal))):
+        if defaults.claim_class(resource, ""):
+            return (
+                f"Kueue's topology-aware scheduling takes only nodes with {resource} in their allocatable, but the pods "
+                f"will have claims instead. Turn off Kueue's feature gate TopologyAwareScheduling, and Muster's admission "
+                f"check keeps the topology; {MANUAL}"
+            )
+    unmapped, uncovered = _UNMAPPED.findall(workload.refusal), set(_UNCOVERED.findall(workload.refusal)) - asked
+    for resource, device_class in sorted(known.options.claimed.items()):
+        if any(device_class in _claimed_classes(template) for template in templates):
+            cause = f"Muster's webhook has turned {resource} into claims of DeviceClass {device_class}"
+            mapping = f"{{name: {resource}, deviceClassNames: [{device_class}]}}"
+            remedy = f"Write {mapping} into resources.deviceClassMappings of Kueue's configuration; {MANUAL}"
+            if device_class in unmapped:
+                return f"{cause}, which Kueue does not count. {remedy}"
+            if uncovered and resource not in uncovered:
+                return (
+                    f"{cause}, which Kueue counts as {min(uncovered)}, and the ClusterQueue has no such quota. {remedy}"
+                )
+    return ""
+
+
+def _claimed_classes(template: pods.Pod) -> list[str]:
+    matches = (names.CLAIM_TEMPLATE.fullmatch(ref.template) for ref in template.claims)
+    return [match["device_class"] for match in matches if match]
+
+
+def report(known: world.World, record: Record) -> None:
+    """From now on, record an Event on each such Workload and on its job, whenever the obstacle is a new one."""
+    reported: dict[mirror.Key, tuple[str, str]] = {}
+
+    def changed(change: mirror.Change) -> None:
+        if change.kind != kueue.WORKLOADS:
+            return
+        workload: kueue.Workload | None = change.after
+        if workload is None or workload.admitted:
+            reported.pop(change.key, None)
+        elif (note := obstacle(workload, known)) and reported.get(change.key) != (workload.uid, note):
+            reported[change.key] = workload.uid, note
+            version = known.store.served.get(kueue.WORKLOADS, "").removeprefix("/apis/").rpartition("/")[0]
+            itself = pods.Owner(version, "Workload", workload.name, workload.uid)
+            for about in (itself, workload.owner) if workload.owner.uid else (itself,):
+                subject = kubernetes_events.Subject.owner(workload.namespace, about)
+                record(subject, kubernetes_events.Reason.WORKLOAD_INADMISSIBLE, note)
+
+    for change in known.present(kueue.WORKLOADS):
+        changed(change)
+    known.listeners.append(changed)
