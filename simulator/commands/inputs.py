@@ -246,6 +246,8 @@ def read(given: Arguments) -> Inputs:
     if made is not None and not given.keep_impossible:
         refuse_impossible(made, path, fleet)
     console.note([*(made.notes if made else ()), *fleets.notes(fleet), *(missing_gpus(made, fleet) if made else ())])
+    if made is not None and given.queue not in ("fifo", "skip"):
+        console.note([summary.declarations(made)])
     quotas = settings.quotas(given.quota) if given.quota else ()
     if made is not None and not given.keep_impossible:
         refuse_without_quota(made, quotas)

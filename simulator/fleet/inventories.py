@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.model import fabrics, nodes
+from scheduler.model import fabrics, nodes, plugin_resources
 from scheduler.model.machine_models import catalog
 from simulator.fleet import dump, fleet_documents, machines, openb
 from simulator.trace import column_maps, content, jobs, layouts, tables, tres
@@ -122,6 +122,12 @@ def _read(source: tables.Table) -> fabrics.Fabric:
     fleet = fabrics.from_paths(made, paths, levels)
     unsaid = [] if "kind" in columns else [fact for fact in ("cpus", "memory") if fact not in columns]
     usual = [f"the list does not say the {' and '.join(unsaid)} of nodes: usual sizes were taken"] if unsaid else []
+    nameless = [
+        name for name, node in made.items() if node.gpus and node.gpus[0].model.name == plugin_resources.UNKNOWN
+    ]
+    if nameless:
+        some = ", ".join(nameless[:5]) + (f" and {len(nameless) - 5} more" if len(nameless) > 5 else "")
+        usual.append(f"the GPUs of {some} are of an unknown model, and their links are not known; {MODEL}")
     fleet.graph.graph[dump.NOTES] = (*usual, *left)
     return fleet
 
@@ -222,9 +228,9 @@ def _machine(
         )
     gpus = tres.gpus(cell("gres"))
     count, model = gpus.number if "gres" in columns else count, gpus.model or cell("model")
-    if count and not model:
-        raise source.error(row, columns.get("gres", columns.get("gpus", "")), "nothing names the GPU model", MODEL)
-    known = machines.known(catalog.plain(name, count, model or "none", cpu_milli, memory_mib))
+    if count and not model and "gres" not in columns:  # a Slurm site need not name it
+        raise source.error(row, columns["gpus"], "nothing names the GPU model", MODEL)
+    known = machines.known(catalog.plain(name, count, model or plugin_resources.UNKNOWN, cpu_milli, memory_mib))
     twin = catalog.build(known.machine, name) if known.machine in catalog.KINDS else None
     usual = (twin.cpu_milli, twin.memory_mib) if twin else (count * CPU_MILLI, count * MEMORY_MIB)
     return replace(known, cpu_milli=cpu_milli or usual[0], memory_mib=memory_mib or usual[1])

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from simulator.trace import jobs
+from simulator.trace import jobs, pods
 
 DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S
@@ -26,24 +26,32 @@ def block_s(trace: jobs.Trace) -> float:
 def resampled(trace: jobs.Trace, seed: int) -> jobs.Trace:
     """Return a trace of the same length whose weeks are drawn from those of the trace; seed 0 gives the trace itself.
 
-    Weeks stay whole, so that nights and busy afternoons stay where they are.
+    Weeks stay whole, so that nights and busy afternoons stay where they are. The last week is drawn like any other; the days
+    that it lacks stay as recorded. So every job comes once in the mean.
     """
     length = block_s(trace)
     if not seed or not length:
         return trace
-    random = np.random.default_rng(seed)
-    since = trace.submit_s - trace.submit_s[0]
-    edges = np.searchsorted(since, np.arange(0, _span_s(trace) + length, length))
-    whole = int(_span_s(trace) // length)
-    rows, submit, copy = [], [], []
-    for position in range(len(edges) - 1):
-        drawn = int(random.integers(whole))
-        own = np.arange(edges[drawn], edges[drawn + 1])
-        own = own[since[own] - drawn * length + position * length <= _span_s(trace)]
+    week, within = np.divmod(trace.submit_s - trace.submit_s[0], length)
+    last = int(week[-1])
+    edges = np.searchsorted(week, np.arange(last + 2))
+    # Consecutive seeds take turns through one order of the weeks, so that a few draws have the right mean together.
+    series, turn = divmod(seed - 1, last + 1)
+    orders = np.random.default_rng(series)
+    rows, copy = [], []
+    for position in range(last + 1):
+        drawn = int(orders.permutation(last + 1)[turn])
+        rest = drawn if drawn < last else position
+        early, late = (np.arange(edges[each], edges[each + 1]) for each in (drawn, rest))
+        own = early[within[early] <= within[-1]]
+        if position < last:
+            own = np.concatenate([own, late[within[late] > within[-1]]])
         rows.append(own)
-        submit.append(since[own] + (position - drawn) * length)
         copy.append(np.full(len(own), position))
-    return _taken(trace, np.concatenate(rows), np.concatenate(submit), np.concatenate(copy), f"weeks {seed}")
+    taken, positions = np.concatenate(rows), np.concatenate(copy)
+    if not len(taken):
+        return trace
+    return _taken(trace, taken, trace.submit_s[0] + positions * length + within[taken], positions, f"weeks {seed}")
 
 
 def scaled(trace: jobs.Trace, factor: float, seed: int = 0) -> jobs.Trace:
@@ -77,8 +85,13 @@ def _cut_shape(shape: jobs.JobShape, gpus: int) -> jobs.JobShape:
     """Cut pods with whole GPUs; gangs of several roles, and partitions, stay as they are."""
     role = shape.gang.roles[0]
     pod = role.request
-    if len(shape.gang.roles) > 1 or pod.gpus <= gpus or pod.mig or pod.gpus % gpus:
+    if len(shape.gang.roles) > 1 or pod.gpus <= gpus or pod.mig:
         return shape
+    if pod.gpus % gpus:
+        if shape.gang.size > 1:
+            return shape
+        size = pods.PodSize(gpus, pod.cpu_milli // pod.gpus, pod.memory_mib // pod.gpus, pod.gpu_models)
+        return replace(shape, gang=replace(shape.gang, roles=pods.training(pod.gpus, size).gang.roles, min_member=0))
     parts = pod.gpus // gpus
     less = replace(pod, gpus=gpus, cpu_milli=pod.cpu_milli // parts, memory_mib=pod.memory_mib // parts)
     smaller = replace(role, count=role.count * parts, request=less)

@@ -7,6 +7,7 @@ import polars as pl
 
 from scheduler.messages import refusal_messages
 from simulator import outcomes, scenario, whole_files
+from simulator.trace import spreadsheets
 
 STATES = {state.value: state.name.lower() for state in outcomes.State}
 
@@ -26,6 +27,7 @@ def jobs(run: scenario.Run) -> pl.DataFrame:
             "gpus": trace.gpus(),
             "pods": np.array([s.gang.size for s in trace.shapes], dtype=np.int64)[trace.shape],
             "submit_s": trace.submit_s,
+            "expected_s": trace.expected_s,
             "state": pl.Series([STATES[s] for s in outcome.jobs.state.tolist()], dtype=pl.String),
             "start_s": outcome.jobs.start_s,
             "end_s": outcome.jobs.end_s,
@@ -67,6 +69,6 @@ def samples(run: scenario.Run) -> pl.DataFrame:
 def write(frame: pl.DataFrame, folder: Path, name: str) -> None:
     """Write a frame as ``name.csv`` and ``name.parquet``."""
     with whole_files.replacing(folder / f"{name}.csv") as partial:
-        frame.write_csv(partial)
+        spreadsheets.write_csv(frame, partial)
     with whole_files.replacing(folder / f"{name}.parquet") as partial:
         frame.write_parquet(partial)

@@ -17,6 +17,7 @@ FIELDS = {
     "name": "job_id jobid id job job_name jobname name uid uuid task_id pod pod_name workload run_id",
     "submit": "submit_s submit submitted submit_time submission_time submitted_time submit_timestamp submitted_at created"
     " created_at creation_time creationtime queued_at arrival arrival_time arrival_s eligible timestamp date",
+    "eligible": "eligible_s eligible eligible_time eligible_at ready_time ready_at release_time released_at",
     "start": "start_s start started start_time started_at begin begin_time scheduled_time running_since",
     "end": "end_s end ended end_time ended_at finish finished finish_time finished_at completion_time completed_at"
     " deletion_time stop_time",
@@ -30,7 +31,7 @@ FIELDS = {
     "tenant": "tenant vc account project team organization organisation org department namespace customer group queue_name"
     " user username owner partition",
     "priority": "priority prio job_type",
-    "expected": "expected_s timelimit time_limit requested_time walltime_limit",
+    "expected": "expected_s timelimit timelimitraw time_limit requested_time walltime_limit",
     "gpu_model": "gpu_model gpu_type gpu_spec accelerator",
 }
 """What a field is called in the tables of clusters, the surest names first."""
@@ -72,7 +73,7 @@ def guess(header: Sequence[str], given: Mapping[str, str] | None = None) -> dict
     by_name = {without_unit(field): field for field in free}
     timed = {UNIT.sub("", name): field for name, field in by_name.items()}
     for field, names in FIELDS.items():
-        known = timed | by_name if field == "duration" else by_name
+        known = timed | by_name if field in ("duration", "expected") else by_name
         column = next((known[name] for name in names.split() if name in known), None)
         if field not in chosen and column is not None and column not in chosen.values():
             chosen[field] = column

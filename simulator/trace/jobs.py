@@ -36,6 +36,9 @@ LATER = frozenset(
 """Fields of requests and gangs that release 0.1.0 did not have: unused, they leave the hash of a trace as it was."""
 
 
+HELD = "could not start at submission, and arrive when they became eligible"
+
+
 class TraceError(bad_input.BadInput):
     """Input that is no valid trace."""
 
@@ -82,7 +85,8 @@ class Trace:
     names : array of StringDType, shape (J,)
         Unique.
     submit_s, duration_s : ndarray of float64, shape (J,)
-        Seconds since the start of the trace; run time on the hardware on which it was recorded.
+        When a job could first start, in seconds since the start of the trace: its submission, or the end of whatever held it
+        back. Its run time on the hardware on which it was recorded.
     expected_s : ndarray of float64, shape (J,)
         Run time that the submitter declared; 0 when unknown.
     shape : ndarray of int32, shape (J,)
@@ -94,6 +98,11 @@ class Trace:
         What the reader assumed or left out, for people; no part of the hash.
     began_s : float
         Unix time of second 0; 0 where the trace does not say it.
+    recorded_wait_s : ndarray of float64, shape (J,), optional
+        From `submit_s` to the start on the real cluster; NaN where unknown, None if the trace has no starts. No replay reads
+        it, and it is no part of the hash.
+    has_eligible_times : bool
+        Whether the file said when dependencies and holds ended.
     """
 
     name: str
@@ -109,6 +118,8 @@ class Trace:
     priority: Ints
     notes: tuple[str, ...] = ()
     began_s: float = 0.0
+    recorded_wait_s: Floats | None = None
+    has_eligible_times: bool = False
 
     def __len__(self) -> int:
         return len(self.submit_s)
@@ -158,6 +169,7 @@ class Trace:
             shape=_frozen(shape),
             tenant=_frozen(tenant),
             priority=_frozen(priority),
+            recorded_wait_s=None if self.recorded_wait_s is None else _frozen(self.recorded_wait_s[rows]),
         )
 
     def on_any_gpus(self) -> "Trace":
@@ -172,7 +184,8 @@ class Trace:
         """Return the same jobs arriving `factor` times as fast; run times stay."""
         if not 0 < factor < np.inf:
             raise ValueError(f"load factor must be a positive number, got {factor}")
-        return replace(self, sha256=_derived(f"load {factor!r}", self), submit_s=_frozen(self.submit_s / factor))
+        submit_s = _frozen(self.submit_s / factor)
+        return replace(self, sha256=_derived(f"load {factor!r}", self), submit_s=submit_s, recorded_wait_s=None)
 
 
 class Columns(TypedDict, total=False):
@@ -183,7 +196,9 @@ class Columns(TypedDict, total=False):
     shape, tenant : array
         Index into the shapes, and into `tenants`.
     expected_s : array
-        Without it every submitter knows the run time exactly.
+        Without it no job declares a run time.
+    eligible_s, start_s : array
+        When dependencies and holds ended, and when the job started, on the clock of `submit_s`; NaN where unknown.
     sha256 : str
         Without it the columns are hashed.
     """
@@ -193,6 +208,8 @@ class Columns(TypedDict, total=False):
     duration_s: Required[ArrayLike]
     shape: Required[ArrayLike]
     expected_s: ArrayLike | None
+    eligible_s: ArrayLike | None
+    start_s: ArrayLike | None
     tenant: ArrayLike | None
     priority: ArrayLike | None
     tenants: Sequence[str]
@@ -202,7 +219,7 @@ class Columns(TypedDict, total=False):
 
 
 def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Trace:
-    """Sort jobs by submission, then row, and freeze them.
+    """Sort jobs by the time when they could first start, then row, and freeze them.
 
     Raises
     ------
@@ -210,7 +227,14 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
         Columns of different length, times that are negative or not finite, an index that points nowhere, or a name
         that occurs twice.
     """
-    submit = np.asarray(given["submit_s"], dtype=np.float64)
+    submit, eligible, start = (np.asarray(given["submit_s"], dtype=np.float64), *_recorded_times(given))
+    notes = list(given.get("notes", ()))
+    if eligible is not None:
+        # A requeued job has the eligible time of its last run, which may follow the start of an earlier one.
+        until = eligible if start is None else np.where(start < eligible, start, eligible)
+        if held := int((until > submit).sum()):
+            notes.append(f"{held} job{'s' * (held > 1)} {HELD}")
+        submit = np.where(until > submit, until, submit)
     duration = np.asarray(given["duration_s"], dtype=np.float64)
     expected, tenant, priority = given.get("expected_s"), given.get("tenant"), given.get("priority")
     tenants = given.get("tenants", ("default",))
@@ -218,7 +242,7 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
         "names": np.asarray(given["names"], dtype=TEXT),
         "submit_s": submit,
         "duration_s": duration,
-        "expected_s": duration if expected is None else np.asarray(expected, dtype=np.float64),
+        "expected_s": np.zeros(len(submit)) if expected is None else np.asarray(expected, dtype=np.float64),
         "shape": np.asarray(given["shape"], dtype=np.int32),
         "tenant": _zeros(submit) if tenant is None else np.asarray(tenant, dtype=np.int32),
         "priority": _zeros(submit) if priority is None else np.asarray(priority, dtype=np.int32),
@@ -232,10 +256,18 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
         sha256=digest,
         shapes=tuple(shapes),
         tenants=tuple(tenants),
-        notes=tuple(given.get("notes", ())),
+        notes=tuple(notes),
         began_s=given.get("began_s", 0.0),
+        recorded_wait_s=None if start is None else _frozen(np.maximum(start - submit, 0.0)[order]),
+        has_eligible_times=eligible is not None,
         **columns,
     )
+
+
+def _recorded_times(given: Columns) -> tuple[Floats | None, Floats | None]:
+    """Return the eligible times and the starts; None for a column without any value."""
+    eligible, start = (np.asarray(given.get(field), dtype=np.float64) for field in ("eligible_s", "start_s"))
+    return eligible if np.isfinite(eligible).any() else None, start if np.isfinite(start).any() else None
 
 
 def concat(name: str, traces: Sequence[Trace]) -> Trace:

@@ -59,6 +59,8 @@ class Summary:
         Standard deviation over mean of the times between arrivals; 1 for a Poisson process.
     notes : tuple of str
         What the reader assumed or left out.
+    declared : int
+        Jobs that declared a run time.
     """
 
     name: str
@@ -75,6 +77,7 @@ class Summary:
     between_s: tuple[tuple[int, float], ...]
     arrival_cv: float
     notes: tuple[str, ...] = ()
+    declared: int = 0
 
     def offered_load(self, fleet_gpus: int) -> float:
         """Return GPU-hours asked for over GPU-hours that a fleet has while the jobs arrive; infinite for one instant."""
@@ -108,7 +111,19 @@ def summarise(trace: jobs.Trace) -> Summary:
         between_s=_percentiles(between),
         arrival_cv=float(between.std()) / mean if mean else 0.0,
         notes=trace.notes,
+        declared=int(np.count_nonzero(trace.expected_s)),
     )
+
+
+def declarations(trace: jobs.Trace) -> str:
+    """Say how many jobs declared a run time: a queue knows no more than that, and the run times of jobs that have ended."""
+    declared = trace.expected_s > 0
+    words = f"{int(declared.sum())} of {len(trace)} jobs declared a run time"
+    if exact := int((declared & (trace.expected_s == trace.duration_s)).sum()):
+        words += f" ({exact} exactly the true one)"
+    if longer := int((declared & (trace.duration_s > 2 * trace.expected_s)).sum()):
+        words += f" ({longer} ran more than twice as long)"
+    return words if declared.all() else f"{words}; the queue knows only the run times of jobs that have ended"
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,13 +41,15 @@ def generate(source: workloads.Workload, random: np.random.Generator) -> jobs.Tr
     duration = _durations(spec, shape, random)
     gpus = np.array([sum(r.count * jobs.gpu_equivalents(r.request) for r in s.gang.roles) for s in shapes])[shape]
     horizon_s = max(float((gpus * duration).sum()) / (spec.offered_load * spec.fleet_gpus), 1.0)
+    submit = _arrivals(spec, horizon_s, random)
+    declared = duration * random.uniform(1.0, spec.overestimate, spec.jobs)
     trace = jobs.build(
         source.metadata.name,
         shapes,
         names=_names(spec, shape),
-        submit_s=_arrivals(spec, horizon_s, random),
+        submit_s=submit,
         duration_s=duration,
-        expected_s=duration * random.uniform(1.0, spec.overestimate, spec.jobs),
+        expected_s=declared if "overestimate" in spec.model_fields_set else None,
         shape=shape,
         tenant=_choices([row.weight for row in spec.tenants], spec.jobs, random),
         tenants=[row.name for row in spec.tenants],

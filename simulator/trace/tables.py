@@ -19,7 +19,7 @@ import polars as pl
 import python_calamine
 from numpy.typing import NDArray
 
-from simulator.trace import cell_values, content, jobs, layouts
+from simulator.trace import cell_values, content, jobs, layouts, spreadsheets
 
 MAX_ROWS = 20_000_000
 
@@ -142,11 +142,18 @@ class Table:
 
     def spans(self, field: str, high: float, default: float | None = None, unit_s: float = 1.0) -> NDArray[np.float64]:
         """Return a column of durations in seconds, given as numbers of `unit_s` seconds, or as 1-04:30:00 or 90 min."""
-        cells = self._cells(field, default is not None)
+        self._cells(field, default is not None)
+        return self._bounded(field, self.spans_or_null(field, unit_s), 0, high, default)
+
+    def spans_or_null(
+        self, field: str, unit_s: float = 1.0, parse: Callable[[str], float | None] = cell_values.span
+    ) -> pl.Series:
+        """Return what `spans` does, with null where a cell is no duration."""
+        cells = self.frame[field]
         values = self._floats(field, cells) * unit_s
         if values.null_count() > cells.null_count():
-            values = values.fill_null(cell_values.spans(cells))
-        return self._bounded(field, values, 0, high, default)
+            values = values.fill_null(cell_values.spans(cells, parse))
+        return values
 
     def instants(self, field: str, high: float, default: float | None = None) -> NDArray[np.float64]:
         """Return a column of times in seconds, given as numbers (also Unix time in milliseconds) or as dates from 1970 on."""
@@ -300,6 +307,8 @@ def _csv(file: str, data: bytes) -> Table:
         lines = np.array(numbers, dtype=np.int64)
         columns = [list(column) for column in zip(*records, strict=True)] or [[] for _ in header]
         frame = pl.DataFrame(dict(zip(header, columns, strict=True)), schema=dict.fromkeys(header, pl.String))
+    if "'" in body:
+        frame = spreadsheets.unescaped(frame)
     may_have_commas = quoted or layout.separator != ","
     notes = [content.WESTERN_NOTE] if content.is_western(data) else []
     return _finished(

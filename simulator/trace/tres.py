@@ -4,7 +4,13 @@ import re
 from typing import NamedTuple
 
 PARTITION = r"(?:[\w.-]*[_.-])?\d+g\.\d+gb[\w.+-]*"
-PART = re.compile(rf"(?:gres[/:])?gpu(?::({PARTITION}|[A-Za-z][\w.-]*))?(?:[=:](\d+)(?:\.0+)?)?(?:\(.*\))?$")
+PART = re.compile(
+    r"(?:gres[/:])?gpu(?::\(null\))?(?::(?!no_consume)([^:=,()]+))??(?::no_consume)?(?:[=:](\d+)(?:\.0+)?)?(?:\(.*\))?$"
+)
+"""Type and count. A site may give a type any name, such as ``3090``: a number is a type only where a count follows."""
+
+MOST_ON_A_NODE = 64
+"""A larger count without a type is a type whose count was cut off."""
 
 
 class Gpus(NamedTuple):
@@ -54,8 +60,8 @@ def is_cut(words: str) -> bool:
     >>> [is_cut(words) for words in ("gpu:nvidia_h100_80gb", "gpu:h100:8(S:", "gpu:h100:8(S:0-1)", "(null)")]
     [True, True, False, False]
     """
-    counted = (match[2] if (match := PART.match(part)) else None for part in parts(words) if re.match(r"gpu\b", part))
-    return not all(counted)
+    matches = (PART.match(part) for part in parts(words) if re.match(r"gpu\b", part))
+    return not all(match and match[2] and (match[1] or int(match[2]) <= MOST_ON_A_NODE) for match in matches)
 
 
 def has_partitions(words: str) -> bool:

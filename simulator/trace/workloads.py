@@ -126,7 +126,7 @@ class Spec(_Frozen):
     swing, period_s
         Arrival rate over the day, as in `Pool`.
     overestimate : float
-        Submitters declare run times of one to so many times the true ones; 1 is exact.
+        Submitters declare run times of one to so many times the true ones; 1 is exact. Without it they declare none.
     """
 
     jobs: Annotated[int, pydantic.Field(ge=1, le=20_000_000)]

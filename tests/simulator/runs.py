@@ -37,8 +37,9 @@ def shape(pods: int = 1, required: str = "", communication_milli: int = 0, **fie
 def trace(
     submit_s: ArrayLike, duration_s: ArrayLike, shapes: Sequence[jobs.JobShape] = (), **columns: Any
 ) -> jobs.Trace:
-    """Return jobs named j0, j1, ... of one shape, unless the column `shape` says otherwise."""
+    """Return jobs named j0, j1, ... of one shape, unless the column `shape` says otherwise; they declare their run times."""
     submit = np.asarray(submit_s, dtype=np.float64)
+    columns.setdefault("expected_s", duration_s)
     columns.setdefault("names", [f"j{i}" for i in range(len(submit))])
     columns.setdefault("shape", np.zeros(len(submit), dtype=np.int32))
     return jobs.build("test", shapes or (shape(),), submit_s=submit, duration_s=duration_s, **columns)

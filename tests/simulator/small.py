@@ -40,7 +40,7 @@ class Job:
 
 
 def trace(jobs: Sequence[Job]) -> Trace:
-    """Build a trace."""
+    """Build a trace of jobs that declare their true run times."""
     shapes = list(dict.fromkeys(job.shape() for job in jobs))
     return build(
         "test",
@@ -48,6 +48,7 @@ def trace(jobs: Sequence[Job]) -> Trace:
         names=[job.name for job in jobs],
         submit_s=[job.submit_s for job in jobs],
         duration_s=[job.duration_s for job in jobs],
+        expected_s=[job.duration_s for job in jobs],
         shape=[shapes.index(job.shape()) for job in jobs],
         priority=[job.priority for job in jobs],
     )

@@ -36,6 +36,7 @@ def _whole(made: summary.Summary, fleet_gpus: int) -> sheet.Sheet:
         ("GPU-hours", units.count(round(made.gpu_hours))),
         ("span of arrivals", units.duration(made.span_s)),
         ("run time", ", ".join(f"p{p} {units.duration(s)}" for p, s in made.duration_s)),
+        ("jobs that declared a run time", units.count(made.declared)),
         ("between arrivals", ", ".join(f"p{p} {units.duration(s)}" for p, s in made.between_s)),
         ("burstiness (CV of gaps)", f"{made.arrival_cv:.2f}"),
     ]

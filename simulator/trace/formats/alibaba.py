@@ -72,7 +72,7 @@ def tasks_2020(source: tables.Table, name: str) -> jobs.Trace:
     if running:
         source.notes.append(job_lists.still_ran(running, "task"))
     source.notes.append(SUBMITTED_2020)
-    return _trace(source, name, names, kept, (start, end - start), pods)
+    return _trace(source, name, names, kept, (start, end - start, None), pods)
 
 
 def instances_2025(source: tables.Table, name: str) -> jobs.Trace:
@@ -94,7 +94,7 @@ def instances_2025(source: tables.Table, name: str) -> jobs.Trace:
     kept = np.flatnonzero((gpus > 0) & (ended > scheduled) & ~waits.to_numpy())
     pods = [(1, _pod(float(gpus[row]), float(cpu[row]) * 1000, 0)) for row in kept.tolist()]
     source.notes.append(WINDOW_2025)
-    return _trace(source, name, source.frame["instance_sn"], kept, (created, ended - scheduled), pods)
+    return _trace(source, name, source.frame["instance_sn"], kept, (created, ended - scheduled, scheduled), pods)
 
 
 def _trace(
@@ -102,7 +102,7 @@ def _trace(
     name: str,
     names: pl.Series,
     kept: np.ndarray,
-    times: tuple[jobs.Floats, jobs.Floats],
+    times: tuple[jobs.Floats, jobs.Floats, jobs.Floats | None],
     pods: Sequence[tuple[int, requests.PodRequest]],
 ) -> jobs.Trace:
     if not len(kept):
@@ -111,12 +111,15 @@ def _trace(
     if len(kept) < len(source):
         source.notes.append(f"{len(source) - len(kept)} rows were left out: they had no GPUs or never ran")
     tenants, tenant = source.codes("app_name", "default") if source.has("app_name") else (("default",), None)
+    submit, duration, start = times
+    first = submit[kept].min()
     return jobs.build(
         name,
         [_shape(count, pod) for count, pod in distinct],
         names=job_lists.distinct_names(names.gather(kept).to_list()),
-        submit_s=times[0][kept] - times[0][kept].min(),
-        duration_s=times[1][kept],
+        submit_s=submit[kept] - first,
+        duration_s=duration[kept],
+        start_s=None if start is None else start[kept] - first,
         shape=[distinct[pod] for pod in pods],
         tenants=tenants,
         tenant=None if tenant is None else tenant[kept],

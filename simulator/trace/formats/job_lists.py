@@ -43,6 +43,8 @@ class JobList:
         Of each pod; 0 where the file does not say it.
     needed_models : list of tuple of str
         GPU models of which each job asked for one, by our names; () where any would do.
+    eligible_s, start_s : ndarray of float64, optional
+        When dependencies and holds ended, and when the job started; NaN where the file does not say.
     """
 
     names: list[str]
@@ -55,6 +57,8 @@ class JobList:
     expected_s: jobs.Floats | None = None
     pod_gpus: np.ndarray | None = None
     needed_models: list[tuple[str, ...]] = field(default_factory=list)
+    eligible_s: jobs.Floats | None = None
+    start_s: jobs.Floats | None = None
 
 
 def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str) -> jobs.Trace:
@@ -87,9 +91,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
     distinct = {kind: number for number, kind in enumerate(dict.fromkeys(kinds))}
     tenants = [listed.tenants[row] or "default" for row in rows.tolist()] if listed.tenants else ["default"] * len(rows)
     seats = {tenant: number for number, tenant in enumerate(dict.fromkeys(tenants))}
-    expected = None
-    if listed.expected_s is not None:
-        expected = np.where(np.isfinite(listed.expected_s), listed.expected_s, listed.duration_s)[rows]
+    began_s = _beginning(listed.submit_s[rows])
     return jobs.build(
         name,
         [
@@ -97,16 +99,18 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
             for gpus, model, pod_gpus, needs in distinct
         ],
         names=distinct_names([listed.names[row] for row in rows.tolist()]),
-        submit_s=listed.submit_s[rows] - _beginning(listed.submit_s[rows]),
+        submit_s=listed.submit_s[rows] - began_s,
         duration_s=listed.duration_s[rows],
-        expected_s=expected,
+        expected_s=None if listed.expected_s is None else np.nan_to_num(listed.expected_s[rows], posinf=0.0),
+        eligible_s=None if listed.eligible_s is None else listed.eligible_s[rows] - began_s,
+        start_s=None if listed.start_s is None else listed.start_s[rows] - began_s,
         shape=[distinct[kind] for kind in kinds],
         tenant=[seats[tenant] for tenant in tenants],
         tenants=list(seats),
         priority=None if listed.priority is None else listed.priority[rows],
         sha256=sha256,
         notes=notes,
-        began_s=_beginning(listed.submit_s[rows]),
+        began_s=began_s,
     )
 
 

@@ -8,12 +8,12 @@ import datetime
 import re
 import unicodedata
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
 
-from scheduler.model import gangs, quantities, requests
+from scheduler.model import gangs, names, quantities, requests
 from scheduler.model.machine_models import gpu_products
 from simulator.trace import jobs, pods
 from simulator.trace.formats import job_lists
@@ -37,13 +37,18 @@ GROUP_LABELS = (
 )
 """Labels that name the workload of a pod, the widest first."""
 
+QUEUE_LABEL = "kueue.x-k8s.io/queue-name"
+
 KINDS = ("Job", "JobSet", "Pod", "Workload")
 COMMAND = "kubectl get jobs,jobsets,pods --all-namespaces -o json"
 
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """What ran: its pods by role, and its times in seconds since 1970; `end_s` is 0 while it runs."""
+    """What ran: its pods by role, and its times in seconds since 1970; `end_s` is 0 while it runs.
+
+    `eligible_s` is 0 if nothing held it back, `expected_s` if it declared no run time.
+    """
 
     name: str
     tenant: str
@@ -52,6 +57,8 @@ class Workload:
     start_s: float
     end_s: float
     priority: int = 0
+    eligible_s: float = 0.0
+    expected_s: float = 0.0
 
 
 def read(file: str, items: list[Item], name: str, sha256: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
@@ -123,6 +130,9 @@ def _trace(name: str, ran: list[Workload], now: float, sha256: str, size: pods.P
         names=job_lists.distinct_names([each.name for each in ran]),
         submit_s=[each.submit_s - first for each in ran],
         duration_s=[(each.end_s or now) - each.start_s for each in ran],
+        expected_s=[each.expected_s for each in ran],
+        eligible_s=[each.eligible_s - first if each.eligible_s else np.nan for each in ran],
+        start_s=[each.start_s - first for each in ran],
         shape=[distinct[made] for made in shapes],
         tenant=[tenants[each.tenant] for each in ran],
         tenants=list(tenants),
@@ -235,7 +245,8 @@ def _of_pods(items: list[Item], known: set[tuple[str, str]]) -> list[Workload]:
         ends = [_pod_end(item) for item in members]
         submit = min(_time(item["metadata"]["creationTimestamp"]) for item in members)
         whole = _workload(members[0], roles, start, max(ends) if all(ends) else 0.0)
-        made.append(Workload(group, whole.tenant, roles, submit, whole.start_s, whole.end_s, whole.priority))
+        complete = max(_time(item["metadata"]["creationTimestamp"]) for item in together)
+        made.append(replace(whole, name=group, submit_s=submit, eligible_s=complete if complete > submit else 0.0))
     return made
 
 
@@ -281,7 +292,29 @@ def _workload(item: Item, roles: tuple[gangs.Role, ...], start: float, end: floa
     owner = tenant or str(metadata.get("namespace", "default"))
     submit = _time(metadata.get("creationTimestamp"))
     roles = tuple(role for role in roles if role.count)
-    return Workload(str(metadata["name"]), owner, roles, submit, start, end, int(spec.get("priority") or 0))
+    priority = int(spec.get("priority") or 0)
+    return Workload(str(metadata["name"]), owner, roles, submit, start, end, priority, _resumed(item), _declared(item))
+
+
+def _resumed(item: Item) -> float:
+    """Return when a person or a pipeline resumed a workload, 0 if never; what Kueue suspends waits for capacity."""
+    status = item.get("status") or {}
+    if item["kind"] == "Workload":
+        reactivated = [each for each in status.get("conditions") or () if each.get("reason") == "Reactivated"]
+        return _condition({"conditions": reactivated}, "Requeued")
+    is_queued = QUEUE_LABEL in (item["metadata"].get("labels") or {})
+    return 0.0 if is_queued else _condition(status, "Suspended", state="False")
+
+
+def _declared(part: Any) -> float:
+    """Return the longest run time that the annotations of an object and of its templates declare, 0 for none."""
+    if isinstance(part, list):
+        return max(map(_declared, part), default=0.0)
+    if not isinstance(part, Mapping):
+        return 0.0
+    words = str(((part.get("metadata") or {}).get("annotations") or {}).get(names.EXPECTED_S, ""))
+    own = float(words) if re.fullmatch(r"\d{1,9}(\.\d*)?", words) else 0.0
+    return max(own, *(_declared(part.get(key)) for key in ("spec", "template", "replicatedJobs", "podSets")))
 
 
 def role(name: str, count: int, spec: Item) -> gangs.Role:

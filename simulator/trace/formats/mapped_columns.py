@@ -7,7 +7,7 @@ import polars as pl
 
 from scheduler.model.machine_models import gpu_products
 from simulator.trace import cell_values, jobs, pods, tables, tres
-from simulator.trace.formats import job_lists
+from simulator.trace.formats import job_lists, slurm
 
 URGENCY = {"spot": 0, "be": 0, "low": 0, "normal": 0, "hp": 10, "high": 10}
 """Priorities that are written as words."""
@@ -43,7 +43,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     """
     if tables.plain(columns.get("name", "")).replace("_", "") in ("jobid", "jobidraw"):
         source = source.without(source.text(columns["name"]).str.contains(STEP))
-    for field in ("submit", "start", "end", "duration"):
+    for field in ("submit", "eligible", "start", "end", "duration"):
         source = source.emptied(columns[field], MISSING) if field in columns else source
     submit = _moments(source, columns, "submit")
     start, end = _moments(source, columns, "start"), _moments(source, columns, "end")
@@ -72,6 +72,9 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
         tenants=source.text(columns["tenant"], "default").to_list() if "tenant" in columns else [],
         gpu_models=models,
         priority=_priority(source, columns),
+        expected_s=_declared(source, columns["expected"]) if "expected" in columns else None,
+        eligible_s=_moments(source, columns, "eligible"),
+        start_s=None if submit is None else start,
     )
     used = ", ".join(f"{field}={column}" for field, column in columns.items())
     source.notes.append(f"columns were taken so: {used}")
@@ -82,6 +85,16 @@ def _moments(source: tables.Table, columns: Mapping[str, str], field: str) -> jo
     if field not in columns:
         return None
     return source.instants(columns[field], job_lists.MAX_SUBMIT_S, float("nan"))
+
+
+def _declared(source: tables.Table, field: str) -> jobs.Floats:
+    """Return declared run times; NaN where a cell is no duration, such as ``UNLIMITED``."""
+    unit_s = 60.0 if tables.plain(field) == "timelimitraw" else cell_values.unit_of(field)
+    values = source.spans_or_null(
+        field, unit_s, slurm.elapsed if tables.plain(field) == "timelimit" else cell_values.span
+    )
+    seconds = values.fill_null(float("nan")).to_numpy()
+    return np.where((seconds > 0) & (seconds <= job_lists.MAX_DURATION_S), seconds, np.nan)
 
 
 def _waits(source: tables.Table) -> np.ndarray:

@@ -16,10 +16,10 @@ import pydantic
 from scheduler.model import gangs, node_admission, requests
 from scheduler.model.machine_models import gpu_products
 from simulator import whole_files
-from simulator.trace import jobs, tables
+from simulator.trace import jobs, spreadsheets, tables
 
 REQUIRED = ("name", "submit_s", "duration_s", "gpus")
-JOB_COLUMNS = ("name", "submit_s", "duration_s", "expected_s", "tenant", "priority")
+JOB_COLUMNS = ("name", "submit_s", "duration_s", "expected_s", "tenant", "priority", "eligible_s", "start_s")
 
 POD_COLUMNS = {
     "pods": (1, 1, 100_000),
@@ -74,14 +74,18 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
     source = source.need(REQUIRED, (*JOB_COLUMNS, *SHAPE_COLUMNS))
     shapes, shape = _shapes(source)
     tenants, tenant = source.codes("tenant", "default") if source.has("tenant") else (("default",), None)
-    duration = source.spans("duration_s", MAX_DURATION_S)
+    submit = source.since("submit_s", MAX_SUBMIT_S)
+    began_s = float(source.instants("submit_s", MAX_SUBMIT_S)[0] - submit[0])
     return jobs.build(
         name,
         shapes,
         names=source.names("name"),
-        submit_s=source.since("submit_s", MAX_SUBMIT_S),
-        duration_s=duration,
-        expected_s=_expected(source, duration),
+        submit_s=submit,
+        duration_s=source.spans("duration_s", MAX_DURATION_S),
+        expected_s=_expected(source),
+        eligible_s=_moments(source, "eligible_s", began_s),
+        start_s=_moments(source, "start_s", began_s),
+        began_s=began_s,
         shape=shape,
         tenant=tenant,
         tenants=tenants,
@@ -97,7 +101,7 @@ def write(trace: jobs.Trace, path: Path) -> Path:
         if path.suffix == ".parquet":
             table_of_jobs.write_parquet(partial)
         else:
-            table_of_jobs.write_csv(partial)
+            spreadsheets.write_csv(table_of_jobs, partial)
     return path
 
 
@@ -114,6 +118,8 @@ def frame(trace: jobs.Trace) -> pl.DataFrame:
             "priority": trace.priority,
         }
     )
+    if trace.recorded_wait_s is not None:
+        jobs = jobs.with_columns(pl.Series("start_s", trace.submit_s + trace.recorded_wait_s).fill_nan(None))
     rows = [_row(shape) for shape in trace.shapes]
     kinds = dict.fromkeys((*POD_COLUMNS, *GANG_COLUMNS), pl.Int64) | dict.fromkeys(TEXT_COLUMNS, pl.String)
     per_shape = pl.DataFrame(rows, schema=kinds, orient="row")
@@ -127,12 +133,15 @@ def _is_default(column: pl.Series) -> bool:
     return bool((column == default[0]).all()) if default else column.is_null().all()
 
 
-def _expected(source: tables.Table, duration: jobs.Floats) -> jobs.Floats:
-    """Return the declared run times; a cell that is empty means the run time itself."""
+def _expected(source: tables.Table) -> jobs.Floats | None:
+    """Return the declared run times; an empty cell, 0 and -1 declare nothing."""
     if not source.has("expected_s"):
-        return duration
-    given = source.numbers("expected_s", -1, MAX_DURATION_S, default=-1)
-    return np.where(given < 0, duration, given)
+        return None
+    return np.maximum(source.numbers("expected_s", -1, MAX_DURATION_S, default=0), 0)
+
+
+def _moments(source: tables.Table, field: str, began_s: float) -> jobs.Floats | None:
+    return source.instants(field, MAX_SUBMIT_S, float("nan")) - began_s if source.has(field) else None
 
 
 def _row(shape: jobs.JobShape) -> dict[str, Any]:

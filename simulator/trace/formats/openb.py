@@ -46,6 +46,7 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
         names=source.names("name"),
         submit_s=submit,
         duration_s=duration,
+        start_s=_scheduled(source) if source.has("scheduled_time") else None,
         shape=shape,
         priority=urgency[quality],
         sha256=source.sha256,
@@ -86,6 +87,12 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
     return shapes, shape
 
 
+def _scheduled(source: tables.Table) -> jobs.Floats:
+    """Return when each pod was scheduled, NaN if never."""
+    scheduled = source.numbers("scheduled_time", -1, MAX_SECONDS, default=-1)
+    return np.where(scheduled < 0, np.nan, scheduled)
+
+
 def _times(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
     """Return submission and run time of every pod."""
     given = [field for field in TIMES if source.has(field)]
@@ -95,8 +102,8 @@ def _times(source: tables.Table) -> tuple[jobs.Floats, jobs.Floats]:
     source = source.need((*COLUMNS, *TIMES), MORE)
     created = source.numbers("creation_time", 0, MAX_SECONDS)
     deleted = source.numbers("deletion_time", 0, MAX_SECONDS)
-    scheduled = source.numbers("scheduled_time", -1, MAX_SECONDS, default=-1)
-    started = np.where(scheduled < 0, created, scheduled)
+    scheduled = _scheduled(source)
+    started = np.where(np.isnan(scheduled), created, scheduled)
     late = deleted < started
     if late.any():
         raise source.error(int(late.argmax()), "deletion_time", "the pod ends before it starts")

@@ -34,6 +34,7 @@ def read(file: str, top: list[Any], name: str, sha256: str, size: pods.PodSize =
     try:
         now = max((_time(attempt["end_time"]) for job in top for attempt in job["attempts"]), default=0.0)
         rows = [_row(job, now) for job in top]
+        starts = [next(filter(None, (_time(each["start_time"]) for each in job["attempts"])), np.nan) for job in top]
         running = sum(_runs(job["attempts"]) for job in top)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise jobs.TraceError(f"a job has an unexpected form ({error!r})", file=file) from error
@@ -41,7 +42,7 @@ def read(file: str, top: list[Any], name: str, sha256: str, size: pods.PodSize =
     listed = job_lists.JobList(
         list(names), np.array(submit), np.array(duration), np.array(gpus, dtype=np.int64), list(tenants)
     )
-    trace = job_lists.trace(name, listed, size, sha256, file)
+    trace = job_lists.trace(name, replace(listed, start_s=np.array(starts)), size, sha256, file)
     return replace(trace, notes=(*trace.notes, job_lists.still_ran(running))) if running else trace
 
 

@@ -16,7 +16,10 @@ from simulator.trace import cell_values, content, jobs, layouts, pods, tables, t
 from simulator.trace.formats import job_lists
 
 RESOURCES = ("alloctres", "reqtres", "allocgres", "reqgres")
-COMMAND = "sacct --allusers --parsable2 --format=JobID,Account,Submit,Start,End,ElapsedRaw,State,AllocTRES,ReqTRES"
+COMMAND = (
+    "sacct --allusers --parsable2"
+    " --format=JobID,Account,Submit,Eligible,Start,End,ElapsedRaw,Timelimit,State,AllocTRES,ReqTRES"
+)
 WHOLE = f"{COMMAND} writes cells whole"
 HEAD = 50
 """Lines that show how a table is made."""
@@ -26,6 +29,9 @@ MOMENT = "squeue and scontrol have only the jobs of this moment, and so mostly l
 CUT = "cells are cut off, as the + at their end says"
 COMPONENT = re.compile(r"^(\d+)\+\d+$")
 """The id of a component of a heterogeneous job."""
+
+PRIORITY_CLASSES = 32
+"""More distinct priorities than this were computed from age and fair share, which a replay would change."""
 
 RUNNING = ("RUNNING", "SUSPENDED")
 NEVER = ("unknown", "none", "n/a", "", "invalid", "unlimited", "partition_limit", "partition limit")
@@ -124,6 +130,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
     running = int(_text(source, fields, "state").is_in(RUNNING).sum())
     if running:
         source.notes.append(job_lists.still_ran(running))
+    start = _moments(source, fields["start"]) if "start" in fields else None
     listed = job_lists.JobList(
         names=source.text(jobid).to_list(),
         submit_s=_moments(source, fields["submit"]),
@@ -133,6 +140,9 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         gpu_models=[each.model for each in had],
         needed_models=[gpu_products.called(model) if model else () for model in asked],
         expected_s=_limit(source, fields),
+        priority=_priorities(source, fields),
+        eligible_s=_eligible(source, fields, start),
+        start_s=start,
     )
     return job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
 
@@ -157,6 +167,9 @@ def _whole(listed: job_lists.JobList) -> job_lists.JobList:
         gpu_models=[listed.gpu_models[row] for row in largest],
         needed_models=[needs.pop() if len(needs) == 1 else () for needs in needed],
         expected_s=None if listed.expected_s is None else listed.expected_s[largest],
+        priority=None if listed.priority is None else listed.priority[largest],
+        eligible_s=None if listed.eligible_s is None else np.array([np.max(listed.eligible_s[each]) for each in rows]),
+        start_s=None if listed.start_s is None else listed.start_s[largest],
     )
 
 
@@ -164,7 +177,10 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
     """Return the table that ``sacct --json`` stands for."""
     rows: dict[str, list[str | None]] = {
         name: []
-        for name in ("JobID", "Account", "Submit", "ElapsedRaw", "TimelimitRaw", "State", "AllocTRES", "ReqTRES")
+        for name in (
+            *("JobID", "Account", "Submit", "Eligible", "Start", "ElapsedRaw", "TimelimitRaw", "Priority", "State"),
+            *("AllocTRES", "ReqTRES"),
+        )
     }
     for number, job in enumerate(listed):
         if not isinstance(job, dict) or not isinstance(job.get("time"), dict):
@@ -178,6 +194,9 @@ def of_json(file: str, digest: str, listed: list[Any]) -> tables.Table:
         rows["TimelimitRaw"].append(str(_value(time.get("limit")) or "") or None)
         rows["Account"].append(str(job.get("account") or job.get("user") or "default"))
         rows["Submit"].append(str(_value(time.get("submission", 0))))
+        rows["Eligible"].append(_moment(time.get("eligible")))
+        rows["Start"].append(_moment(time.get("start")))
+        rows["Priority"].append(str(_value(job.get("priority")) or 0))
         rows["ElapsedRaw"].append(str(_value(time.get("elapsed", 0))))
         rows["State"].append(str(state[0] if isinstance(state, list) and state else state) or None)
         rows["AllocTRES"].append(_tres(resources.get("allocated")))
@@ -197,6 +216,31 @@ def _tres(resources: Any) -> str | None:
 def _value(value: Any) -> Any:
     """Return a number that newer versions wrap with whether it is set."""
     return value.get("number", 0) if isinstance(value, dict) else value
+
+
+def _moment(value: Any) -> str | None:
+    """Write a time of the JSON form, in which 0 and the largest numbers of 32 bits stand for none."""
+    seconds = _value(value)
+    return str(seconds) if isinstance(seconds, int | float) and 0 < seconds < job_lists.MAX_SUBMIT_S else None
+
+
+def _eligible(source: tables.Table, fields: dict[str, str], start: jobs.Floats | None) -> jobs.Floats | None:
+    """Return when dependencies, holds, begin times and the limits of arrays ended."""
+    if "eligible" in fields:
+        return _moments(source, fields["eligible"])
+    waited = fields.get("planned") or fields.get("reserved")  # the time from eligible to start, by its two names
+    return start - _spans(source, waited) if waited and start is not None else None
+
+
+def _priorities(source: tables.Table, fields: dict[str, str]) -> np.ndarray | None:
+    """Return the priorities of jobs, if they are a few fixed classes."""
+    if "priority" not in fields:
+        return None
+    values = source.text(fields["priority"], "0").cast(pl.Float64, strict=False).fill_nan(None).fill_null(0)
+    if values.n_unique() <= PRIORITY_CLASSES:
+        return values.clip(0, np.iinfo(np.int32).max).cast(pl.Int64).to_numpy()
+    source.notes.append("priorities were not used: they vary with age and fair share")
+    return None
 
 
 def _text(source: tables.Table, fields: dict[str, str], field: str) -> pl.Series:
@@ -244,6 +288,11 @@ def _limit(source: tables.Table, fields: dict[str, str]) -> jobs.Floats | None:
         field = fields["timelimitraw"]
         return source.emptied(field, NEVER).numbers(field, 0, 1e9, float("nan")) * 60
     if "timelimit" in fields:
-        cells = source.emptied(fields["timelimit"], NEVER).text(fields["timelimit"], "")
-        return cell_values.spans(cells, elapsed).fill_null(float("nan")).to_numpy()
+        return _spans(source, fields["timelimit"])
     return None
+
+
+def _spans(source: tables.Table, field: str) -> jobs.Floats:
+    """Return durations, NaN where a cell has none."""
+    cells = source.emptied(field, NEVER).text(field, "")
+    return cell_values.spans(cells, elapsed).fill_null(float("nan")).to_numpy()

@@ -74,6 +74,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
         raise jobs.TraceError("no job of this log ran", file=source.file)
     gpus, shape = np.unique(-(-wanted[ran] // processors_per_gpu).astype(np.int64), return_inverse=True)
     groups, group = np.unique(numbers["group"][ran].astype(np.int64), return_inverse=True)
+    start = np.where(numbers["wait time"] >= 0, numbers["submit time"] + numbers["wait time"], np.nan)
     return jobs.build(
         name,
         [pods.training(count, size) for count in gpus.tolist()],
@@ -81,6 +82,8 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
         submit_s=numbers["submit time"][ran],
         duration_s=run[ran],
         expected_s=np.maximum(numbers["requested time"][ran], 0),
+        eligible_s=_after_preceding(numbers, start)[ran],
+        start_s=start[ran],
         shape=shape,
         tenant=group,
         tenants=[f"group-{number}" if number >= 0 else "default" for number in groups.tolist()],
@@ -90,6 +93,13 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
             *([PROCESSORS] if processors_per_gpu == 1 and wanted.max() > MANY_PROCESSORS else []),
         ],
     )
+
+
+def _after_preceding(numbers: dict[str, jobs.Floats], start: jobs.Floats) -> jobs.Floats:
+    """Return when the job that each job depends on had ended, with the think time; NaN without such a job."""
+    ends = dict(zip(numbers["job number"].tolist(), (start + np.maximum(numbers["run time"], 0)).tolist(), strict=True))
+    preceding = np.array([ends.get(number, np.nan) for number in numbers["preceding job"].tolist()])
+    return preceding + np.maximum(numbers["think time"], 0)
 
 
 def split(file: str, data: bytes) -> tables.Table:

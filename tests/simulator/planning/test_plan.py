@@ -103,8 +103,8 @@ spec:
 def test_plan_waits_for_a_better_place_as_a_live_queue_does(files: Path) -> None:
     """One node of each block is free from 600 s on, a whole block from 900 s on; it takes a pair to need both nodes."""
     (files / "fleet.yaml").write_text(BLOCKS)
-    rows = "a,0,600,1\nb,0,900,1\nc,0,600,1\nd,0,900,1\npair,100,6000,2\n"
-    (files / "jobs.csv").write_text("name,submit_s,duration_s,pods,gpus\n" + rows.replace("\n", ",8\n"))
+    rows = "a,0,600,600,1\nb,0,900,900,1\nc,0,600,600,1\nd,0,900,900,1\npair,100,6000,6000,2\n"
+    (files / "jobs.csv").write_text("name,submit_s,duration_s,expected_s,pods,gpus\n" + rows.replace("\n", ",8\n"))
     queue = ("--queue", "quick", "--least-bandwidth", 60, "--draws", 0)
     got = planned(files, *queue, "--least-bandwidth", 0, "--patience", 0, "--patience", 650)
     waits = {name: case["wait, mean"] * 5 for name, case in got.items() if name != "answers"}
@@ -217,6 +217,17 @@ def test_drawn_weeks_keep_hours_and_length() -> None:
     assert len(drawn) == 28
     assert (np.diff(drawn.submit_s) > 0).all()
     assert drawn.submit_s % (7 * day) == pytest.approx(submit % (7 * day))
+
+
+@pytest.mark.parametrize("days", [3, 10, 15, 20])
+def test_every_day_is_drawn_and_the_draws_have_the_recorded_mean(days: int) -> None:
+    """Demand grows from day to day, so a draw without the latest days would have far too little."""
+    submit = np.repeat(np.arange(days) * demands.DAY_S, 2) + np.tile([32_400, 50_000], days)
+    trace = runs.trace(submit, 60 * (1 + np.arange(2 * days)) ** 2)
+    drawn = [demands.resampled(trace, seed) for seed in range(1, 61)]
+    assert {each for draw in drawn for each in draw.duration_s.tolist()} == set(trace.duration_s.tolist())
+    assert np.mean([draw.duration_s.sum() for draw in drawn]) == pytest.approx(trace.duration_s.sum(), rel=1e-9)
+    assert all(draw.submit_s.tolist() == submit.tolist() for draw in drawn)
 
 
 def test_more_load_is_more_jobs_at_the_same_hours() -> None:

@@ -68,6 +68,7 @@ JOB_SET = item(
             condition("Completed", "13:05"),
         ]
     },
+    labels={"kueue.x-k8s.io/queue-name": "main"},
 )
 
 

@@ -34,7 +34,7 @@ def test_jobs_are_sorted_by_submission_and_then_by_row() -> None:
     assert trace.names.tolist() == ["a", "b", "c"]
     assert trace.priority.tolist() == [2, 1, 3]
     made = trace.gang(0)
-    assert (made.name, made.tenant, made.priority, made.expected_s) == ("a", "y", 2, 20.0)
+    assert (made.name, made.tenant, made.priority, made.expected_s) == ("a", "y", 2, 0.0)
     assert made.roles == TEAM.gang.roles
 
 

@@ -44,7 +44,7 @@ def test_elasticflow_gangs_become_pods_of_up_to_eight_gpus() -> None:
     trace = read(DATA / "elasticflow.csv")
     assert trace.names.tolist() == ["a", "b", "c"]
     assert sizes(trace) == [[(1, 1)], [(2, 8)], [(2, 6)]]
-    assert trace.gang(1).expected_s == 1000
+    assert trace.gang(1).expected_s == 0
     small = read(DATA / "elasticflow.csv", Options(pod_size=pods.PodSize(gpus_per_node=4)))
     assert sizes(small) == [[(1, 1)], [(4, 4)], [(3, 4)]]
 
