@@ -71,6 +71,34 @@ rules:
   - apiGroups: [scheduling.x-k8s.io]
     resources: [podgroups]
     verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [kubeflow.org]
+    resources: [mpijobs]
+    verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [kubeflow.org]
+    resources: [pytorchjobs]
+    verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [kubeflow.org]
+    resources: [tfjobs]
+    verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [kubeflow.org]
+    resources: [jaxjobs]
+    verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [kubeflow.org]
+    resources: [xgboostjobs]
+    verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [kubeflow.org]
+    resources: [paddlejobs]
+    verbs: [list, watch]
+  # Each is a gang.
+  - apiGroups: [ray.io]
+    resources: [rayclusters]
+    verbs: [list, watch]
   # The pods that name one are a gang.
   - apiGroups: [scheduling.volcano.sh]
     resources: [podgroups]
@@ -98,6 +126,10 @@ rules:
   # The node label of the layer in which a gang of Koordinator has to stay.
   - apiGroups: [scheduling.koordinator.sh]
     resources: [clusternetworktopologies]
+    verbs: [list, watch]
+  # Kueue asks about one before its RayCluster exists.
+  - apiGroups: [ray.io]
+    resources: [rayjobs]
     verbs: [list, watch]
   # Whether a terminating pod gets a replacement.
   - apiGroups: [apps]

@@ -73,9 +73,9 @@ webhooks:
   rules:
   - {apiGroups: [batch], apiVersions: [v1], resources: [jobs, cronjobs], operations: [CREATE, UPDATE], scope: Namespaced}
   - {apiGroups: [apps], apiVersions: [v1], resources: [deployments, statefulsets], operations: [CREATE, UPDATE], scope: Namespaced}
-  - apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io]
+  - apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io, kubeflow.org, ray.io]
     apiVersions: ["*"]
-    resources: [jobsets, leaderworkersets]
+    resources: [jobsets, leaderworkersets, mpijobs, pytorchjobs, tfjobs, jaxjobs, xgboostjobs, paddlejobs, rayclusters]
     operations: [CREATE, UPDATE]
     scope: Namespaced
   namespaceSelector:

@@ -138,9 +138,13 @@ class GangIndex:
             self._mark_grouped()
 
     def served(self, kind: str) -> None:
-        """Take note that a kind is watched from now on, or no more: pods that name such a PodGroup may be other gangs."""
+        """Take note that a kind is watched from now on, or no more: the pods of such a PodGroup or owner may change gangs."""
         if any(group.watch.store == kind for group in operators.registry().groups_by_key.values()):
             self._regroup({key for keys in self._grouped.values() for key in keys})
+        for each in operators.registry().workloads.values():
+            if each.provisional and each.watches[0].store == kind:
+                every = (entry for members in self._members.values() for entry in members.items())
+                self._regroup([key for key, pod in every if each.owner_name(pod) or _has_any(pod, each.grouping_keys)])
 
     def naming(self, namespace: str, group: str) -> list[pods.Pod]:
         """Return the pods that name a group of another scheduler, also those that start alone."""
@@ -399,6 +403,10 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
     if pod is None or pod.claims or pod.extended or pod.gates:
         return False
     return not any(key.startswith(names.PREFIX) for key in pod.annotations)
+
+
+def _has_any(pod: pods.Pod, labels: Iterable[str]) -> bool:
+    return any(label in pod.labels for label in labels)
 
 
 def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:

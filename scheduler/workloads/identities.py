@@ -32,7 +32,7 @@ def of(pod: pods.Pod) -> observed_gangs.Identity | None:
 def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
     """Return the same with regard to the groups above the pod, as far as these are known."""
     operator, identity = _identified(pod)
-    if operator.is_part(pod, objects):
+    if operator.is_part(pod, objects) or not operator.is_readable(objects):
         operator, identity = _identified(replace(pod, owner=pods.Owner()))
     for other in operators.registry().gangs.values():
         if adopted := other.adopt(operator, pod, objects):

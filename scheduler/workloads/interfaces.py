@@ -42,9 +42,10 @@ class Controllers(NamedTuple):
 
 
 class UnwatchedJob(NamedTuple):
-    """A kind of owner whose pods are created at once and work only together, which nothing on the pods says.
+    """A kind of owner whose pods work only together, and for which Kueue's admission check reads only the Workload.
 
-    With Kueue they are a gang all the same: the admission check writes a gang name into their templates.
+    The check writes a gang name into the templates. That holds whatever PodGroup the operator adds to the pods, and also
+    where Muster may not watch the kind.
     """
 
     keeps_pod_names: bool
@@ -153,6 +154,8 @@ class GangOperator(Operator, ABC):
     """The Events that say why pods can't be created."""
     expects_followers = False
     """It is a fault if a leader runs for long without its followers."""
+    keeps_companions = False
+    """Its pods without devices run on when the gang is evicted."""
 
     @property
     def has_minimum(self) -> bool:
@@ -183,6 +186,14 @@ class GangOperator(Operator, ABC):
 
     def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
         """Return whether the owner of one of its pods is only a part of a larger gang."""
+        return False
+
+    def is_readable(self, objects: outlines.Objects) -> bool:
+        """Return whether Muster watches its owners, or will; otherwise its pods count as if they had none."""
+        return True
+
+    def has_device_templates(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the owner has templates with devices whose pods may come later, or be of another gang."""
         return False
 
     def adopt(self, own: "GangOperator", pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:

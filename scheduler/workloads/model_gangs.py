@@ -48,8 +48,9 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
-        movable=operators.of(outline.identity).has_templates
-        or all(pod.owner.uid and not _has_state(pod) for pod in members),
+        movable=outline.movable
+        if operators.of(outline.identity).has_templates
+        else all(pod.owner.uid and not _has_state(pod) for pod in members),
     )
     return _described(shape, outline, members, everyone, objects, gang_roles)
 

@@ -253,6 +253,8 @@ class GangOutline:
         Name of the stage with whose pods these count their ranks; "" for none.
     lacks : str
         Which tasks are below their minimums, if the gang waits for that; else "".
+    movable : bool
+        False where the owner's work would end with its pods.
     """
 
     identity: observed_gangs.Identity
@@ -271,6 +273,7 @@ class GangOutline:
     spare_parts: int = 0
     ranked_with: str = ""
     lacks: str = ""
+    movable: bool = True
 
     @property
     def full(self) -> int:

@@ -62,7 +62,7 @@ def by_controllers(namespace: str, controllers: interfaces.Controllers, objects:
     """Return the replacement of a gang that no single object owns, from the controllers of its pods."""
     if any(kind in well_known.REPLACING for kind, _ in controllers.names):
         return Replacement.AT_ONCE
-    watched = operators.registry().workloads
+    watched = {kind: each for kind, each in operators.registry().workloads.items() if each.is_readable(objects)}
     known = [watched[kind].identity(namespace, name) for kind, name in controllers.names if kind in watched]
     if any(is_wanted(identity, objects) for identity in known):
         return Replacement.SOON

@@ -12,8 +12,19 @@ SCHEDULER = Path(__file__).parents[2] / "scheduler"
 FOLDER = SCHEDULER / "workloads" / "operators"
 PACKAGE = "scheduler.workloads.operators"
 
-BUILDS_ON = {"jobsets": {"jobs"}, "koordinator": {"coscheduling"}, "yunikorn": {"spark", "ray"}}
-"""A JobSet consists of Jobs, Koordinator reads the PodGroups of coscheduling, and YuniKorn's task groups may be created late."""
+BUILDS_ON = {
+    "jobsets": {"jobs"},
+    "koordinator": {"coscheduling"},
+    "yunikorn": {"spark", "ray"},
+    "mpi_jobs": {"kubeflow", "jobs"},
+    "pytorch_jobs": {"kubeflow"},
+    "ray_clusters": {"ray"},
+    "ray_jobs": {"ray"},
+}
+"""A JobSet consists of Jobs, Koordinator reads the PodGroups of coscheduling, and YuniKorn's task groups may be created late.
+
+The kinds of Kubeflow, and those of KubeRay, share their labels. An MPIJob's launcher is a Job.
+"""
 
 SHARED_KINDS = {
     *(identities.STANDALONE, identities.ANNOTATED, identities.PREBUILT, well_known.KUEUE_POD_GROUP),

@@ -126,6 +126,8 @@ class GangView:
                     return  # their claims are not known yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
+            elif not other and operators.of(identity).has_device_templates(identity, self.objects):
+                return
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
             yield _refused(identity, members, problem)
 

@@ -121,7 +121,7 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
     units: dict[str, list[observed_gangs.Member]] = {}
-    optional = _whole_roles(seen.gang) if operators.of(seen.identity).has_minimum else {}
+    optional = {} if operators.of(seen.identity).whole_roles else _whole_roles(seen.gang)
     optional = {name: count for name, count in optional.items() if name not in running}
     for member in seen.members if stay else ():
         if segments[member.rank] not in begun:

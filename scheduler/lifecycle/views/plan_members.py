@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from scheduler.cluster import ownership, shared_claims, world
 from scheduler.objects import claims, pods
-from scheduler.workloads import observed_gangs, plans
+from scheduler.workloads import observed_gangs, operators, plans
 
 
 def pods_of(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[pods.Pod]:
@@ -33,8 +33,10 @@ def evicted_with(known: world.World, workload: observed_gangs.ObservedGang) -> l
 def unplanned(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[pods.Pod]:
     """Yield the running pods that go with a gang and are in no plan: they ask for no devices, or use another pod's."""
     planned = {member.pod.uid for member in workload.members}
+    stay = operators.of(workload.identity).keeps_companions
     for pod in known.gangs.members(workload.identity.key):
         runs = pod.node and not (pod.gone or pod.uid in planned)
-        if runs and (not pod.claims or ownership.foreign(pod, known) or shared_claims.holder(pod, known) is not None):
+        companion = not stay and (not pod.claims or ownership.foreign(pod, known))
+        if runs and (companion or shared_claims.holder(pod, known) is not None):
             yield pod
     yield from shared_claims.guests(workload, known)

@@ -22,6 +22,13 @@ OPERATORS = (
     "scheduler.workloads.operators.kueue_groups:KueuePodGroup",
     "scheduler.workloads.operators.kueue_groups:PrebuiltWorkload",
     "scheduler.workloads.operators.labelled_groups:BatchGroup",
+    "scheduler.workloads.operators.mpi_jobs:MPIJob",  # after the groups: with gang scheduling, these operators create one
+    "scheduler.workloads.operators.pytorch_jobs:PyTorchJob",
+    "scheduler.workloads.operators.pytorch_jobs:TFJob",
+    "scheduler.workloads.operators.pytorch_jobs:JAXJob",
+    "scheduler.workloads.operators.pytorch_jobs:XGBoostJob",
+    "scheduler.workloads.operators.pytorch_jobs:PaddleJob",
+    "scheduler.workloads.operators.ray_clusters:RayCluster",
     "scheduler.workloads.operators.standalone_pods:StandalonePod",
     # These define no gangs of their own. Holds apply in this order; of several schedulers that a pod names, the first counts.
     "scheduler.workloads.operators.spark:Spark",
@@ -32,6 +39,7 @@ OPERATORS = (
     "scheduler.workloads.operators.armada:Armada",
     "scheduler.workloads.operators.kubeflow:Kubeflow",
     "scheduler.workloads.operators.ray:Ray",
+    "scheduler.workloads.operators.ray_jobs:RayJob",
 )
 
 

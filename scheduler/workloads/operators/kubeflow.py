@@ -1,10 +1,23 @@
-"""Kubeflow's training operator and MPI operator. Their jobs are gangs through Kueue, or through a PodGroup."""
+"""What the jobs of Kubeflow's training operator and MPI operator have in common: replica types, a run policy, conditions."""
 
-from scheduler.workloads import interfaces
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
-# Labels of pods. The MPI operator writes only the role.
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.objects import pods
+from scheduler.workloads import custom_workloads, interfaces, observed_gangs, outlines
+from scheduler.workloads.groups import group_labels
+
+GROUP = "kubeflow.org"
+
+# Labels of pods. The MPI operator writes no type.
+JOB_NAME = "training.kubeflow.org/job-name"
 REPLICA_TYPE = "training.kubeflow.org/replica-type"
+REPLICA_INDEX = "training.kubeflow.org/replica-index"
 JOB_ROLE = "training.kubeflow.org/job-role"
+
+WORKER = "worker"
 
 
 class Kubeflow(interfaces.Operator):
@@ -18,3 +31,81 @@ class Kubeflow(interfaces.Operator):
         # Up to version 0.7, the MPI operator does not pass Kueue's annotations on to the launcher.
         "MPIJob": interfaces.UnwatchedJob(keeps_pod_names=True, late_pod_set="launcher"),
     }
+
+
+def spec_types(kind: str, replica_specs: str, others: str) -> Mapping[str, str]:
+    """Return the `WorkloadOperator.spec_types` of a kind with some fields of its own."""
+    return {
+        f"{kind}Spec": f"{replica_specs}:KubeflowReplicas runPolicy {others}",
+        "KubeflowReplicas": "Launcher:KubeflowReplica Master:KubeflowReplica Worker:KubeflowReplica",
+        "KubeflowReplica": "replicas restartPolicy template:PodTemplate",
+    }
+
+
+class TrainingJob(custom_workloads.CustomWorkload):
+    """A job with a role for each replica type. Only its workers can be elastic."""
+
+    replica_specs: str
+    """The field of the spec that has the replica types."""
+
+    grouping_keys = (JOB_NAME,)
+    failure_events = "FailedCreatePod or MPIJobFailed"
+
+    def role_of(self, pod: pods.Pod) -> str:
+        """Return the replica type of a pod, in lower case."""
+        return pod.labels.get(REPLICA_TYPE, "")
+
+    def index_of(self, pod: pods.Pod) -> int | None:
+        """Return the index of a pod within its replica type."""
+        return outlines.index(pod, REPLICA_INDEX)
+
+    def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
+        """Return how many workers have to start beside the other pods.
+
+        ``minAvailable`` counts all pods. People also write the number of workers there, and mean all of them.
+        """
+        policy = (spec.get("runPolicy") or {}).get("schedulingPolicy") or {}
+        least = outlines.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
+        return least - others if 0 < least < workers else workers
+
+    def templates(self, item: JsonObject) -> Iterator[JsonObject]:
+        return (replicas.get("template") or {} for replicas in self._replica_types(item).values())
+
+    def _replica_types(self, item: JsonObject) -> dict[str, JsonObject]:
+        """Return the replica types by role, the one that leads first. The operators take their names in any case."""
+        written = (item.get("spec") or {}).get(self.replica_specs) or {}
+        ordered = sorted(written, key=lambda name: (not group_labels.LEADING.search(name.lower()), name.lower()))
+        return {name.lower(): written[name] or {} for name in ordered}
+
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
+        by_role = defaultdict(list)
+        for pod in members:
+            by_role[self.role_of(pod)].append(outlines.IndexedPod(self.index_of(pod), pod))
+        parts = [
+            _part(role, f"{where}, replica type {role}", replicas, by_role[role])
+            for role, replicas in self._replica_types(item).items()
+        ]
+        for part in parts:
+            others = sum(each.full for each in parts) - part.full
+            least = max(1, self.least_workers(item["spec"], where, part.full, others))
+            yield replace(part, least=least) if part.role == WORKER and least < len(part.slots) else part
+
+    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return bool(((self.described(identity, objects).get("spec") or {}).get("runPolicy") or {}).get("suspend"))
+
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+        conditions = (item.get("status") or {}).get("conditions") or ()
+        ended = any(each.get("type") in ("Succeeded", "Failed") and each.get("status") == "True" for each in conditions)
+        return f"{identity.where} has ended" if ended else ""
+
+
+def _part(role: str, where: str, replicas: JsonObject, seated: Sequence[outlines.IndexedPod]) -> outlines.RoleOutline:
+    """Return the role of a replica type without the pods that have succeeded, which nobody recreates."""
+    count = outlines.amount(replicas.get("replicas"), 1, where, "replicas")
+    done = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)}
+    done -= {seat.index for seat in seated if not seat.pod.gone}
+    slots = tuple(index for index in range(count) if index not in done)
+    template = replicas.get("template") or {}
+    return outlines.RoleOutline(
+        role, where, slots, tuple(seated), full=count, numbers=slots, span=count, template=template
+    )

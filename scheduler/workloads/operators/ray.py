@@ -1,4 +1,4 @@
-"""KubeRay. Its clusters are gangs through Kueue or a PodGroup; the labels of their pods show worker groups and replicas."""
+"""KubeRay's pods in a PodGroup or an annotated gang: their labels show worker groups and replicas."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -8,6 +8,8 @@ from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import interfaces
 from scheduler.workloads.groups import group_labels, task_minimums
+
+API_GROUP = "ray.io"
 
 # Labels of pods; the last two only on those of a replica with several hosts.
 OWNER = "ray.io/originated-from-crd"
@@ -23,10 +25,6 @@ class Ray(interfaces.Operator):
     """ray.io."""
 
     task_labels = (NODE_TYPE,)
-    unwatched_jobs = {
-        "RayCluster": interfaces.UnwatchedJob(keeps_pod_names=False),
-        "RayJob": interfaces.UnwatchedJob(keeps_pod_names=False, late_pod_set="submitter"),
-    }
 
     def is_cleanup(self, pod: pods.Pod) -> bool:
         """KubeRay copies that pod from the head when all other pods are gone."""

@@ -34,6 +34,7 @@ class Operator:
     """The objects of a workload, and what its pods carry; ``{index}`` in a label is the index of the pod.
 
     The pods' controller is the first resource if that `owns_pods`, else one that Muster does not know.
+    `companion` has the labels of a further pod without devices.
     """
 
     resources: Sequence[Resource] = ()
@@ -41,6 +42,24 @@ class Operator:
     annotations: Mapping[str, str] = field(default_factory=dict)
     spec: Mapping[str, Any] = field(default_factory=dict)
     owns_pods: bool = False
+    companion: Mapping[str, str] = field(default_factory=dict)
+
+
+def kubeflow(kind: str, field: str, version: str = "v1", role_label: str = "replica-type") -> Operator:
+    spec = {field: {"Worker": {"replicas": SIZE, "template": TEMPLATE}}}
+    labels = {"job-name": "g", role_label: "worker", "replica-index": "{index}"}
+    labels = {f"training.kubeflow.org/{key}": value for key, value in labels.items()}
+    return Operator([Resource(f"kubeflow.org/{version}", kind, spec)], labels, owns_pods=True)
+
+
+def ray(labels: Mapping[str, str], scales: bool = False, **counts: int) -> Operator:
+    """Return a RayCluster whose workers are the pods."""
+    workers = [{"groupName": "gpus", "template": TEMPLATE, **counts}]
+    spec = {"headGroupSpec": {"template": TEMPLATE}, "workerGroupSpecs": workers, "enableInTreeAutoscaling": scales}
+    cluster = Resource("ray.io/v1", "RayCluster", spec)
+    return Operator(
+        [cluster], {"ray.io/group": "gpus", **labels}, owns_pods=True, companion={"ray.io/group": "headgroup"}
+    )
 
 
 OPERATORS = {
@@ -72,6 +91,15 @@ OPERATORS = {
         },
         {"leaderworkerset.sigs.k8s.io/size": str(SIZE)},
         owns_pods=True,
+    ),
+    "mpijob": kubeflow("MPIJob", "mpiReplicaSpecs", "v2beta1", "job-role"),
+    "pytorchjob": kubeflow("PyTorchJob", "pytorchReplicaSpecs"),
+    "raycluster": ray({}, replicas=SIZE),
+    "raycluster-hosts": ray(
+        {"ray.io/worker-group-replica-index": "0", "ray.io/replica-host-index": "{index}"},
+        True,
+        replicas=1,
+        numOfHosts=SIZE,
     ),
     "kubernetes": Operator(
         [Resource(custom_resources.NATIVE, "PodGroup", GANG)], spec={"schedulingGroup": {"podGroupName": "g"}}
@@ -123,6 +151,13 @@ class Workload:
             await self.town.restart()
         references = [self._create(each) for each in self.operator.resources]
         self._owner = references[0] if self.operator.owns_pods else self._create(Resource("v1", "ConfigMap"))
+        if self.operator.companion:
+            labels, owners = {"gang": "", **self.operator.companion}, [self._owner | {"controller": True}]
+            metadata = {"name": "companion", "labels": labels, "ownerReferences": owners}
+            self.town.create("pods", {"metadata": metadata, "spec": {**TEMPLATE["spec"], "nodeName": self._node()}})
+
+    def _node(self) -> str:
+        return self.town.of("nodes")[0]["metadata"]["name"]
 
     def _create(self, resource: Resource) -> dict[str, Any]:
         item = {"metadata": {"name": resource.name}} | ({"spec": dict(resource.spec)} if resource.spec else {})
@@ -133,7 +168,7 @@ class Workload:
         """Create pods, give the scheduler time to act, and return their names."""
         created = []
         for index in indices:
-            pod = live.pod(f"g-{next(self._numbers)}")
+            pod = live.pod(f"g-{next(self._numbers)}-{index}")
             pod["metadata"] |= {
                 "labels": {"gang": "g"} | {key: text.format(index=index) for key, text in self.operator.labels.items()},
                 "annotations": dict(self.operator.annotations),

@@ -28,6 +28,34 @@
 - apiGroups: [scheduling.x-k8s.io]
   resources: [podgroups]
   verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [kubeflow.org]
+  resources: [mpijobs]
+  verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [kubeflow.org]
+  resources: [pytorchjobs]
+  verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [kubeflow.org]
+  resources: [tfjobs]
+  verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [kubeflow.org]
+  resources: [jaxjobs]
+  verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [kubeflow.org]
+  resources: [xgboostjobs]
+  verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [kubeflow.org]
+  resources: [paddlejobs]
+  verbs: [list, watch]
+# Each is a gang.
+- apiGroups: [ray.io]
+  resources: [rayclusters]
+  verbs: [list, watch]
 # The pods that name one are a gang.
 - apiGroups: [scheduling.volcano.sh]
   resources: [podgroups]
@@ -56,9 +84,13 @@
 - apiGroups: [scheduling.koordinator.sh]
   resources: [clusternetworktopologies]
   verbs: [list, watch]
+# Kueue asks about one before its RayCluster exists.
+- apiGroups: [ray.io]
+  resources: [rayjobs]
+  verbs: [list, watch]
 {{- end }}
 {{- define "muster.operatorOwners" -}}
-- apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io]
+- apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io, kubeflow.org, ray.io]
   apiVersions: ["*"]
-  resources: [jobsets, leaderworkersets]
+  resources: [jobsets, leaderworkersets, mpijobs, pytorchjobs, tfjobs, jaxjobs, xgboostjobs, paddlejobs, rayclusters]
 {{- end }}

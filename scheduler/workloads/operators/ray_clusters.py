@@ -1,0 +1,163 @@
+"""RayCluster: a head and its worker groups, also where a RayJob or a RayService has created it.
+
+A cluster of fixed size starts whole. One that scales itself needs ``minReplicas`` of each group, as in the PodGroups that
+KubeRay writes for Volcano. A replica with several hosts works only whole, so each is a role of its own.
+"""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import gangs, names
+from scheduler.objects import pods
+from scheduler.workloads import custom_workloads, interfaces, observed_gangs, outlines, roles, well_known
+from scheduler.workloads.groups import task_minimums
+from scheduler.workloads.operators import ray
+
+KIND = "RayCluster"
+CLUSTER, REPLICA_INDEX = "ray.io/cluster", "ray.io/worker-group-replica-index"
+HEAD = "headgroup"
+"""The head's value of `ray.GROUP`."""
+
+OWN_SEGMENTS = (names.SEGMENT_SIZE, well_known.KUEUE_SLICE_LEVEL, well_known.KUEUE_SLICE_LAYERS)
+
+CLUSTER_FIELDS = {"RayJob": "rayClusterSpec", "RayService": "rayClusterConfig"}
+"""Where other kinds have the spec of the cluster that they create."""
+
+
+class RayCluster(custom_workloads.CustomWorkload):
+    """ray.io."""
+
+    kind, prefix = KIND, "raycluster"
+    watches = (custom_workloads.watch(ray.API_GROUP, KIND, "v1"),)
+    grouping_keys = (CLUSTER,)
+    unwatched_jobs = {KIND: interfaces.UnwatchedJob(keeps_pod_names=False)}
+    keeps_companions = True  # the head has the state of all jobs, and Ray survives the loss of workers
+    failure_events = "FailedToCreateWorkerPod"
+    spec_types = {
+        "RayClusterSpec": "authOptions autoscalerOptions enableInTreeAutoscaling gcsFaultToleranceOptions "
+        "headGroupSpec:RayHead headServiceAnnotations managedBy rayVersion suspend upgradeStrategy "
+        "workerGroupSpecs:RayWorkers",
+        "RayHead": "enableIngress headService labels rayStartParams resources serviceType template:PodTemplate",
+        "RayWorkers": "groupName idleTimeoutSeconds labels maxReplicas minReplicas numOfHosts rayStartParams replicas "
+        "resources scaleStrategy suspend template:PodTemplate",
+    }
+
+    def templates(self, item: JsonObject) -> Iterator[JsonObject]:
+        spec = item.get("spec") or {}
+        for group in (spec.get("headGroupSpec") or {}, *(spec.get("workerGroupSpecs") or ())):
+            yield group.get("template") or {}
+
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> list[outlines.RoleOutline]:
+        spec, by_group = item.get("spec") or {}, defaultdict(list)
+        for pod in members:
+            by_group[pod.labels.get(ray.GROUP, "")].append(pod)
+        parts = [_unnumbered(HEAD, f"{where}, headGroupSpec", spec.get("headGroupSpec") or {}, 1, by_group[HEAD])]
+        for group in spec.get("workerGroupSpecs") or ():
+            name, scales = group["groupName"], bool(spec.get("enableInTreeAutoscaling"))
+            parts += _of_group(group, f"{where}, worker group {name}", by_group[name], scales)
+        # What runs has to be the gang's minimum, or the gang would count as one that has lost the pods it needs.
+        running = [part for part in parts if _runs(part)]
+        if running and all(part.optional for part in running):
+            parts = [_needed(part) if part is running[0] else part for part in parts]
+        return parts
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """A RayJob ends with its head, and a head with devices would move with the gang."""
+        [whole] = super().outline(identity, members, objects)
+        head = (part for part in whole.parts if part.role == HEAD and custom_workloads.asks_for_devices(part.template))
+        return (replace(whole, movable=not (outlines.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
+
+    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return bool((self.described(identity, objects).get("spec") or {}).get("suspend"))
+
+    def created_by(self, item: JsonObject) -> JsonObject | None:
+        """KubeRay copies their labels and annotations to the cluster. A RayJob may use an existing cluster instead."""
+        field = (
+            CLUSTER_FIELDS.get(item["kind"]) if str(item.get("apiVersion")).startswith(f"{ray.API_GROUP}/") else None
+        )
+        return (
+            {"metadata": item["metadata"], "spec": item["spec"][field]} if field and item["spec"].get(field) else None
+        )
+
+
+def _of_group(
+    group: JsonObject, where: str, members: Sequence[pods.Pod], scales: bool
+) -> Iterator[outlines.RoleOutline]:
+    """Yield the roles of a worker group."""
+    least, wanted, hosts = _counts(group, where)
+    least = least if scales else wanted
+    if hosts > 1 and all(REPLICA_INDEX in pod.labels for pod in members):
+        yield from _replicas(group, where, members, least)
+        return
+    part = _unnumbered(group["groupName"], where, group, wanted * hosts, members)
+    yield replace(part, least=min(len(part.slots), max(1, least * hosts)), optional=not (least or _runs(part)))
+
+
+def _counts(group: JsonObject, where: str) -> tuple[int, int, int]:
+    """Return the minimum and the present number of replicas of a group, as KubeRay counts them, and the pods of each."""
+    least, most = (
+        outlines.amount(group.get(field), default, where, field, outlines.MAX_COMPLETIONS)
+        for field, default in (("minReplicas", 0), ("maxReplicas", outlines.MAX_COMPLETIONS))
+    )
+    wanted = max(least, min(most, outlines.amount(group.get("replicas"), 0, where, "replicas")))
+    hosts = outlines.amount(group.get("numOfHosts"), 1, where, "numOfHosts") or 1
+    outlines.amount(wanted * hosts, 0, where, "replicas times numOfHosts")
+    return (0, 0, hosts) if group.get("suspend") else (least, wanted, hosts)
+
+
+def _unnumbered(
+    role: str, where: str, group: JsonObject, count: int, members: Sequence[pods.Pod]
+) -> outlines.RoleOutline:
+    """Return a role whose pods have random names. Those above the count stay until the autoscaler has chosen which go."""
+    count = max(count, sum(map(_stays, members)))
+    seated = tuple(outlines.IndexedPod(outlines.index(pod, REPLICA_INDEX), pod) for pod in members)
+    return outlines.RoleOutline(
+        role, where, range(count), seated, numbered=False, full=count, template=group.get("template") or {}
+    )
+
+
+def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least: int) -> Iterator[outlines.RoleOutline]:
+    """Yield a role for each replica with several hosts, those that run first. KubeRay gives a new one the lowest free index."""
+    _, wanted, hosts = _counts(group, where)
+    by_index = defaultdict(list)
+    for pod in members:
+        by_index[outlines.index(pod, REPLICA_INDEX) or 0].append(
+            outlines.IndexedPod(outlines.index(pod, ray.HOST), pod)
+        )
+    there = {index for index, seats in by_index.items() if any(_stays(seat.pod) for seat in seats)}
+    coming = itertools.islice((index for index in itertools.count() if index not in there), max(0, wanted - len(there)))
+    parts = (
+        outlines.RoleOutline(
+            f"{group['groupName']}.{index}",
+            where,
+            range(hosts),
+            tuple(by_index[index]),
+            full=hosts,
+            template=group.get("template") or {},
+            least=hosts,
+            optional=True,
+        )
+        for index in sorted((*there, *coming))
+    )
+    for turn, part in enumerate(sorted(parts, key=lambda part: not _runs(part))):
+        yield _needed(part) if turn < least else part
+
+
+def _needed(part: outlines.RoleOutline) -> outlines.RoleOutline:
+    """Return a replica without which the gang does not start. As one segment it also joins a running gang only whole."""
+    has_segments = any(key in part.annotations for key in OWN_SEGMENTS)
+    return replace(part, optional=False, segment=None if has_segments else gangs.Segment(part.full, roles.ANYWHERE))
+
+
+def _stays(pod: pods.Pod) -> bool:
+    return not (pod.gone or pod.deleting)
+
+
+def _runs(part: outlines.RoleOutline) -> bool:
+    """Return whether a pod of a role has its devices."""
+    return any(_stays(seat.pod) and task_minimums.has_started(seat.pod) for seat in part.seated)
