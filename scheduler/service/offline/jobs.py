@@ -78,6 +78,11 @@ def asks_for_devices(pod: pods.Pod) -> bool:
     return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
 
 
+def has_volumes(known: world.World) -> bool:
+    """Return whether volumes were listed. If not, pods are read as if they had none."""
+    return {"volumeclaims", "volumes"} <= known.store.served.keys()
+
+
 class JobReader:
     """Reads the jobs of a listing. Ask the world whether its fleet has changed afterwards: a job may need other labels."""
 
@@ -87,7 +92,7 @@ class JobReader:
         self._supposed.gangs = known.gangs.for_question()
         self._view = _ResubmittedView(self._supposed)
         self._priorities = workload_priorities.WorkloadPriorities(known)
-        self._has_volumes = {"volumeclaims", "volumes"} <= known.store.served.keys()
+        self._has_volumes = has_volumes(known)
 
     def all(self) -> Iterator[Job]:
         """Yield all jobs, but for standalone pods that have a node."""

@@ -13,8 +13,8 @@ from scheduler.model import names
 from scheduler.objects import kueue
 from scheduler.web.pod_rules import model_servers
 
-UNUSED = frozenset(("budgets", "resourcequotas", "inferencepools", "volumeattachments", kueue.CHECKS))
-"""Stores of the mirror that only matter for evictions, preferences and the changes of a running cluster."""
+UNUSED = frozenset(("budgets", "resourcequotas", "inferencepools", "volumeattachments", "revisions", kueue.CHECKS))
+"""Stores of the mirror that only matter for evictions, preferences, rollouts and the changes of a running cluster."""
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
@@ -45,11 +45,6 @@ class Resource:
     def store(self) -> str:
         """Return the name of its first store."""
         return self.kinds[0].name
-
-    @property
-    def label(self) -> str:
-        """Return the label without which an object is not read; "" for none."""
-        return self.kinds[0].label
 
     def path(self, version: str) -> str:
         """Return the path of its collection in one of its `versions`."""

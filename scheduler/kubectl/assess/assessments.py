@@ -1,0 +1,128 @@
+"""Computes the figures of an assessment. Inside this module, GPUs are counted in thousandths."""
+
+from collections.abc import Iterable
+from typing import Any
+
+import numpy as np
+
+from scheduler.gang import quotas
+from scheduler.kubectl.assess import gaps, inputs, racks, report_types, starts, stranded_gpus, texts
+from scheduler.kubectl.assess.report_types import gpus
+from scheduler.messages import refusal_messages
+from scheduler.model import devices, reasons
+from scheduler.placement import placements
+from scheduler.service.offline import clusters, jobs
+
+
+def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment:
+    """Assess a cluster."""
+    partly = {job.key: _held(cluster, job) for job in cluster.jobs if starts.is_partly_started(job)}
+    spread = [(each, _held(cluster, each.job)) for each in racks.find(cluster)]
+    asked = starts.submissions(cluster.jobs, restart=True)
+    under_muster = starts.serve(cluster, asked, explain=True)
+    as_it_is = under_muster
+    if partly:
+        as_it_is = starts.serve(cluster, starts.submissions(cluster.jobs, restart=False), explain=False)
+
+    free = stranded_gpus.free_milli(cluster.usage.machine.snapshot)
+    staying_free = np.minimum(free, stranded_gpus.free_milli(as_it_is.machine.snapshot))
+    stranded = list(stranded_gpus.by_obstacle(as_it_is.machine, staying_free))
+    total = cluster.compiled.topology.total_gpus * devices.WHOLE_GPU_MILLI
+    parts = {
+        "partly_started": sum(partly.values()),
+        "across_racks": sum(milli for each, milli in spread if each.fits_in),
+        "across_busy_racks": sum(milli for each, milli in spread if not each.fits_in),
+        "stranded": sum(milli for milli, _ in stranded),
+        "usable_by_pending": int((free - staying_free).sum()),
+        "idle": 0 if stranded else int(staying_free.sum()),
+        "unavailable": _unavailable(cluster),
+    }
+    parts |= {"other_in_use": total - sum(parts.values()), "total": total}
+
+    store, by_key = cluster.known.store, {job.key: job for job in cluster.jobs}
+    assessment = report_types.Assessment(
+        source=read.source,
+        at=read.listed_at or max((str(pod.created) for pod in store["pods"].values()), default=""),
+        summary=[],
+        nodes=len(store["nodes"]),
+        pods=sum(not pod.finished for pod in store["pods"].values()),
+        levels=list(cluster.compiled.topology.tree.levels[1:-1]),
+        gpus=report_types.Account(**{name: gpus(milli) for name, milli in parts.items()}),
+        partly_started=[
+            _partly_started(by_key[key], partly[key]) for key in sorted(partly, key=lambda key: -partly[key])
+        ],
+        across_racks=[
+            report_types.AcrossRacks(
+                *_name(each.job), len(each.job.bound), gpus(milli), each.level, each.domains, each.fits_in
+            )
+            for each, milli in spread
+        ],
+        stranded=[part for _, part in reversed(stranded)],
+        pending=[_pending(each, under_muster.answers.get(each.job.key)) for each in asked],
+        notes=[*read.notes, *gaps.notes(cluster, read)],
+        definitions=dict(texts.DEFINITIONS),
+    )
+    assessment.summary.extend(texts.summary(assessment))
+    return assessment
+
+
+def _held(cluster: clusters.Cluster, job: jobs.Job) -> int:
+    return _taken(cluster, cluster.usage.holders(job.bound))
+
+
+def _taken(cluster: clusters.Cluster, holders: Iterable[str]) -> int:
+    """Return what the machine has given to some holders: it gives no GPU to two of them."""
+    return sum(grant.gpu_milli for grant in filter(None, map(cluster.usage.machine.foreign.taken, holders)))
+
+
+def _unavailable(cluster: clusters.Cluster) -> int:
+    snapshot = cluster.usage.machine.snapshot
+    return int(snapshot.gpu_free[~snapshot.up].sum()) + _taken(cluster, cluster.usage.tainted())
+
+
+def _name(job: jobs.Job) -> tuple[str, str, str]:
+    """Return namespace, kind and name of the object that users know a job by."""
+    identity, owner = job.seen.identity, job.seen.owner
+    kind = identity.where.partition(" ")[0] if owner.kind in ("", "Pod") else owner.kind
+    # An owner may have several gangs: stages, or replicas.
+    own = identity.name.partition(f"-{identity.owner}")[2]
+    return identity.namespace, kind, identity.owner + own
+
+
+def _partly_started(job: jobs.Job, milli: int) -> report_types.PartlyStarted:
+    return report_types.PartlyStarted(*_name(job), len(job.bound), job.needed, gpus(milli), job.created)
+
+
+def _pending(asked: starts.Submission, answer: placements.Placement | reasons.Rejection | None) -> report_types.Pending:
+    job, gang = asked.job, asked.gang or (asked.job.seen.gang if asked.whole else None)
+    return report_types.Pending(
+        *_name(job),
+        pods=gang.size if gang else len(job.pending),
+        gpus=gpus(quotas.gpu_milli(gang)) if gang else 0,
+        priority=starts.priority(job),
+        since=job.created,
+        waits_for="Kueue" if job.in_kueue else next((pod.scheduler for pod in (*job.pending, *job.bound)), ""),
+        partly_started=starts.is_partly_started(job),
+        **_verdict(job, answer),
+    )
+
+
+def _verdict(job: jobs.Job, answer: placements.Placement | reasons.Rejection | None) -> dict[str, Any]:
+    """Return the fields of a pending job that say what Muster would do."""
+    if isinstance(answer, placements.Placement):
+        some = f"{len(answer.grants)} of its pods " * (len(answer.grants) < answer.gang.size)
+        return {
+            "verdict": "FitsOnceAdmitted" if job.in_kueue else "Starts",
+            "starting_pods": len(answer.grants),
+            "starting_gpus": gpus(sum(grant.gpu_milli for grant in answer.grants)),
+            "message": f"{some}on {reasons.counted(len(answer.nodes), 'node')}"
+            + {"cluster": "", "node": f", {answer.domain}"}.get(answer.level, f" in {answer.where}"),
+        }
+    if answer is not None:
+        verdict = "NeverFits" if answer.permanent else "Waits"
+        return {"verdict": verdict, "reason": answer.reason.value, "message": refusal_messages.message(answer)}
+    if job.lacks_owner:
+        return {"verdict": "Unknown", "message": f"{job.seen.waiting_for} is not among the objects that were read"}
+    if job.seen.problem:
+        return {"verdict": "Unknown", "message": job.seen.problem}
+    return {"verdict": "Waits", "message": f"waiting for {job.seen.waiting_for or 'its pods'}"}

@@ -1,0 +1,75 @@
+"""The options of ``kubectl muster assess``. The engine is imported when the command runs, so that help stays quick."""
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from scheduler.common import bad_input, scheduler_client
+from scheduler.kubectl import tables
+
+WRITTEN = click.Path(dir_okay=False, writable=True, path_type=Path)
+
+
+@click.command("assess")
+@click.option(
+    "-f",
+    "--filename",
+    "files",
+    type=click.Path(exists=True, allow_dash=True, path_type=Path),
+    multiple=True,
+    help="Read a dump instead of the cluster: output of kubectl get -o json or -o yaml, a folder of such files, or - for "
+    "standard input. May be repeated.",
+)
+@click.option("-o", "--output", type=click.Choice(["json", "yaml", "html"]), help="Print this instead of tables.")
+@click.option("--html", "page", type=WRITTEN, help="Also write one self-contained HTML page to this file.")
+@click.option(
+    "--write-dump",
+    "dump",
+    type=WRITTEN,
+    help="Also write a dump with only the fields that count: no environment, commands, images or secrets. "
+    "Compressed if the name ends in .gz.",
+)
+@click.option(
+    "--level-labels",
+    default="",
+    metavar="LABELS",
+    help="Node labels of the topology, coarsest first, joined by commas. Without it, the usual labels are found.",
+)
+@click.option("--limit", type=click.IntRange(1), default=20, show_default=True, help="Most rows of each table.")
+@click.option("--print-role", is_flag=True, help="Print the ClusterRole that this command needs, and exit.")
+@click.option(
+    "--kubeconfig",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Kubeconfig file; KUBECONFIG or ~/.kube/config without.",
+)
+@click.option("--context", help="Context of the kubeconfig; the current one without.")
+@click.option("--as", "user", default="", help="Act as this user, as in kubectl.")
+@click.option("--as-group", "groups", multiple=True, help="Group of the user of --as; may be repeated.")
+def command(output: str | None, page: Path | None, limit: int, print_role: bool, **values: Any) -> None:
+    """Show what a cluster loses now. Needs no installation, and only lists objects.
+
+    It counts GPUs held by partly started jobs, jobs across racks that would fit in one, and free GPUs that no pending job
+    can use. Then it says which pending jobs Muster would start, and why the others would wait. See docs/assess.md.
+
+    \b
+    kubectl muster assess --html assessment.html
+    kubectl get nodes,pods,jobs -A -o json | kubectl muster assess -f -
+    """
+    from scheduler.kubectl.assess import permissions, runs
+
+    if print_role:
+        sys.stdout.write(permissions.cluster_role())
+        return
+    where = scheduler_client.Location(**{name: values[name] for name in ("kubeconfig", "context", "user", "groups")})
+    labels = tuple(filter(None, (label.strip() for label in values["level_labels"].split(","))))
+    for option, path in (("--html", page), ("--write-dump", values["dump"])):
+        if path is not None and not path.parent.is_dir():
+            raise click.UsageError(f"{option} {path}: there is no folder {path.parent}")
+    try:
+        assessment = runs.assess(values["files"] or where, labels, values["dump"])
+    except bad_input.BadInput as problem:
+        click.echo(f"kubectl-muster: {tables.clean(str(problem))}", err=True)
+        raise click.exceptions.Exit(1) from problem
+    runs.write(assessment, output, page, limit)

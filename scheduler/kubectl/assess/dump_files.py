@@ -1,0 +1,117 @@
+"""Reads a cluster from the output of ``kubectl get``: files, folders, or standard input."""
+
+import codecs
+import contextlib
+import gzip
+import io
+import sys
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, BinaryIO, cast
+
+from scheduler.common import bad_input
+from scheduler.kubectl.assess import dump_parsers, inputs, permissions
+from scheduler.model import reasons
+
+SUFFIXES = (".json", ".jsonl", ".yaml", ".yml")
+"""Of the files that are read in a folder, also with ``.gz`` after them."""
+
+COMMAND = "kubectl get nodes,pods,jobs -A -o json"
+COMPLETE = "make the dump with the command in docs/assess.md, or with kubectl muster assess --write-dump FILE"
+"""The remedy for a dump that lacks a kind."""
+
+GZIP = b"\x1f\x8b"
+
+
+def read(paths: Sequence[Path], into: inputs.Input) -> None:
+    """Read all objects of some files and folders; ``-`` is standard input.
+
+    Raises
+    ------
+    BadInput
+    """
+    into.source = reasons.some([_called(path) for path in paths], 3)
+    other_versions = Counter[tuple[str, str]]()
+    for path in (file for named in paths for file in _files(named)):
+        with _opened(path) as text:
+            for item in dump_parsers.objects(text, _called(path)):
+                if unread := _add(item, _called(path), into):
+                    other_versions[unread] += 1
+    for (what, unknown), count in other_versions.items():
+        into.notes.append(f"Muster does not read the version of {count:,} {what}: {unknown}.")
+    _check(into)
+
+
+def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
+    """Add an object of a kind that is read. If its version is not, return what it is, and what is unknown without it."""
+    if not (isinstance(item, dict) and all(isinstance(item.get(key), str) for key in ("apiVersion", "kind"))):
+        raise bad_input.BadInput("has a value without apiVersion and kind", file=file, remedy=f"save {COMMAND}")
+    version, kind = item["apiVersion"], item["kind"]
+    if (resource := into.listing.resource_of(version, kind)) is None:
+        return None
+    if version not in resource.versions:
+        return f"{resource.plural} of {version}", permissions.unknown_without(resource)
+    metadata = item.get("metadata")
+    if not (isinstance(metadata, dict) and isinstance(metadata.get("name"), str)):
+        raise bad_input.BadInput(f"has a {kind} without a name", file=file, remedy=f"save {COMMAND}")
+    try:
+        into.add(resource, version, [item])
+    except (AttributeError, KeyError, TypeError, ValueError, RecursionError) as error:
+        problem = f"{kind} {metadata['name']} is not as an API server writes it ({type(error).__name__}: {error})"
+        raise bad_input.BadInput(problem, file=file, remedy=f"save {COMMAND}") from error
+    return None
+
+
+def _check(into: inputs.Input) -> None:
+    """Refuse a dump of which the figures would be wrong, and note signs that it is incomplete."""
+    store = into.listing.known.store
+    if not into.listing.has("nodes"):
+        raise bad_input.BadInput("has no Nodes", file=into.source, remedy=f"save at least {COMMAND}")
+    if store["slices"] and not store["claims"] and any(pod.node and pod.claims for pod in store["pods"].values()):
+        problem = "has ResourceSlices and pods with claims, but no ResourceClaims, so GPUs in use would count as free"
+        raise bad_input.BadInput(problem, file=into.source, remedy=COMPLETE)
+    namespaces = {namespace for namespace, _ in store["pods"]}
+    if not namespaces:
+        into.notes.append(f"The dump has no pods, so every GPU counts as free. If that is wrong, save {COMMAND}.")
+    elif len(namespaces) == 1:
+        into.notes.append(
+            f"The dump has only pods of namespace {namespaces.pop()}: "
+            "if it was made without -A, the GPUs of other namespaces count as free."
+        )
+
+
+def _files(path: Path) -> list[Path]:
+    if not path.is_dir():
+        return [path]
+    named = (file for file in path.rglob("*") if file.name.lower().removesuffix(".gz").endswith(SUFFIXES))
+    if files := sorted(file for file in named if file.is_file() and not file.name.startswith(".")):
+        return files
+    raise bad_input.BadInput(f"has no file that ends in {', '.join(SUFFIXES)}", file=str(path), remedy="name the files")
+
+
+def _called(path: Path) -> str:
+    return "standard input" if str(path) == "-" else str(path)
+
+
+@contextlib.contextmanager
+def _opened(path: Path) -> Iterator[io.TextIOWrapper]:
+    """Open a file as text: compressed or not, in UTF-8, or in UTF-16 as PowerShell redirects it."""
+    try:
+        with contextlib.ExitStack() as stack:
+            raw = cast(
+                io.BufferedReader, sys.stdin.buffer if str(path) == "-" else stack.enter_context(path.open("rb"))
+            )
+            if raw.peek(2).startswith(GZIP):
+                raw = cast(io.BufferedReader, stack.enter_context(gzip.open(raw)))
+            wide = raw.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+            text = io.TextIOWrapper(cast(BinaryIO, raw), "utf-16" if wide else "utf-8-sig", newline="")
+            stack.callback(text.detach)
+            yield text
+    except UnicodeError as error:
+        raise bad_input.BadInput(
+            "is not text in UTF-8 or UTF-16", file=_called(path), remedy=f"save {COMMAND}"
+        ) from error
+    except (OSError, EOFError, zlib.error) as error:
+        raise bad_input.BadInput(f"can't be read: {error}", file=_called(path)) from error

@@ -1,0 +1,206 @@
+"""Yields the objects of a JSON or YAML text one by one. The list of a large cluster would take gigabytes as one value."""
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any, Protocol, TextIO
+
+import yaml
+
+from scheduler.common import bad_input
+
+CHUNK = 1 << 20
+"""Characters that are read at a time."""
+
+REMEDY = "save the whole output of kubectl get with -o json or -o yaml"
+
+_SPACE = re.compile(r"\s*")
+_JSON = re.compile(r'\s*(\{\s*["}]|\[)')
+
+
+class _Parser(Protocol):
+    """A position in a text of several documents."""
+
+    def documents(self) -> Iterator[None]:
+        """Stop before each document."""
+
+    def is_at(self, bracket: str) -> bool:
+        """Return whether the next value is a mapping (``{``) or a sequence (``[``)."""
+
+    def keys(self) -> Iterator[Any]:
+        """Yield the keys of the next mapping; the caller reads the value of each."""
+
+    def elements(self) -> Iterator[Any]:
+        """Yield the elements of the next sequence."""
+
+    def value(self) -> Any:
+        """Read the next value whole."""
+
+
+def objects(text: TextIO, file: str) -> Iterator[Any]:
+    """Yield the documents of a text, and in the place of a list its items.
+
+    Raises
+    ------
+    BadInput
+    """
+    start = text.read(CHUNK)
+    parser: _Parser = _Json(start, text, file) if _JSON.match(start) else _Yaml(_Resumed(start, text))
+    try:
+        for _ in parser.documents():
+            if parser.is_at("{"):
+                yield from _of_mapping(parser)
+            elif parser.is_at("["):
+                yield from parser.elements()
+            elif parser.value() is not None:
+                raise bad_input.BadInput("is neither JSON nor YAML with objects", file=file, remedy=REMEDY)
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line + 1 if error.problem_mark else 0
+        raise bad_input.BadInput(f"is not valid YAML: {error.problem}", file=file, line=line, remedy=REMEDY) from error
+    except (yaml.YAMLError, RecursionError) as error:
+        raise bad_input.BadInput(f"can't be parsed: {str(error).splitlines()[0]}", file=file, remedy=REMEDY) from error
+
+
+def _of_mapping(parser: _Parser) -> Iterator[Any]:
+    """Yield an object, or the items of a list. The API server names their kind only once, before or after them."""
+    head: dict[Any, Any] = {}
+    untyped = []
+    for key in parser.keys():  # noqa: SIM118
+        if key != "items" or not parser.is_at("["):
+            head[key] = parser.value()
+            continue
+        head[key] = None
+        for item in parser.elements():
+            if not isinstance(item, dict) or "kind" in item:
+                yield item
+            elif head.keys() >= {"apiVersion", "kind"}:
+                yield _typed(item, head)
+            else:
+                untyped.append(item)
+    yield from (_typed(item, head) for item in untyped) if "items" in head else (head,)
+
+
+def _typed(item: dict[str, Any], head: dict[str, Any]) -> dict[str, Any]:
+    return {"apiVersion": head.get("apiVersion"), "kind": str(head.get("kind")).removesuffix("List") or None, **item}
+
+
+class _Json:
+    """The decoder of the standard library reads each value; only the brackets around a list's items are read here."""
+
+    def __init__(self, start: str, rest: TextIO, file: str) -> None:
+        self._text, self._at, self._rest, self._file = start, 0, rest, file
+        self._lines_before = 0
+        self._decode = json.JSONDecoder().raw_decode
+
+    def documents(self) -> Iterator[None]:
+        while self._next():
+            yield
+
+    def is_at(self, bracket: str) -> bool:
+        return self._next() == bracket
+
+    def keys(self) -> Iterator[Any]:
+        for _ in self._entries("}"):
+            if self._next() != '"':
+                raise self._fault("Expecting a name in double quotes", self._at)
+            key = self.value()
+            self._expect(":")
+            yield key
+
+    def elements(self) -> Iterator[Any]:
+        return (self.value() for _ in self._entries("]"))
+
+    def value(self) -> Any:
+        self._next()
+        while True:
+            try:
+                value, end = self._decode(self._text, self._at)
+            except json.JSONDecodeError as error:
+                if not self._read_on():
+                    raise self._fault(error.msg, error.pos) from error
+                continue
+            if end < len(self._text) or not self._read_on():  # a number may go on in the next chunk
+                self._at = end
+                return value
+
+    def _entries(self, closing: str) -> Iterator[None]:
+        self._at += 1
+        if self._next() == closing:
+            self._at += 1
+            return
+        yield
+        while self._expect(f",{closing}") == ",":
+            yield
+
+    def _expect(self, characters: str) -> str:
+        if not (found := self._next()) or found not in characters:
+            raise self._fault(f"Expecting {' or '.join(map(repr, characters))}", self._at)
+        self._at += 1
+        return found
+
+    def _next(self) -> str:
+        """Skip white space, and return the next character; "" at the end."""
+        while True:
+            self._at = _SPACE.match(self._text, self._at).end()  # type: ignore[union-attr]  # it matches anywhere
+            if self._at < len(self._text) or not self._read_on():
+                return self._text[self._at : self._at + 1]
+
+    def _read_on(self) -> bool:
+        """Read at least as much again as is left, so that a large value is decoded only a few times."""
+        if more := self._rest.read(max(CHUNK, len(self._text) - self._at)):
+            self._lines_before += self._text.count("\n", 0, self._at)
+            self._text, self._at = self._text[self._at :] + more, 0
+        return bool(more)
+
+    def _fault(self, problem: str, position: int) -> bad_input.BadInput:
+        line = self._lines_before + self._text.count("\n", 0, position) + 1
+        is_cut = not self._text[position:].strip() or problem.startswith("Unterminated")
+        words = "ends in the middle of its JSON" if is_cut else f"is not valid JSON: {problem.removesuffix(' at')}"
+        return bad_input.BadInput(words, file=self._file, line=line, remedy=REMEDY)
+
+
+class _Resumed:
+    """A text of which the start was read already."""
+
+    def __init__(self, start: str, rest: TextIO) -> None:
+        self._start, self._rest = start, rest
+
+    def read(self, size: int) -> str:
+        start, self._start = self._start, ""
+        return start or self._rest.read(size)
+
+
+class _Yaml(yaml.composer.Composer, yaml.constructor.SafeConstructor, yaml.resolver.Resolver):
+    """PyYAML's composer over the events of its fastest parser: the loader in C can only compose whole documents."""
+
+    def __init__(self, text: _Resumed) -> None:
+        yaml.composer.Composer.__init__(self)
+        yaml.constructor.SafeConstructor.__init__(self)
+        yaml.resolver.Resolver.__init__(self)
+        events: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)  # type: ignore[arg-type]
+        self.check_event, self.peek_event, self.get_event = events.check_event, events.peek_event, events.get_event
+
+    def documents(self) -> Iterator[None]:
+        self.get_event()
+        while isinstance(self.get_event(), yaml.DocumentStartEvent):
+            yield
+            self.get_event()
+            self.anchors = {}
+
+    def is_at(self, bracket: str) -> bool:
+        return bool(self.check_event(yaml.MappingStartEvent if bracket == "{" else yaml.SequenceStartEvent))
+
+    def keys(self) -> Iterator[Any]:
+        return map(str, self.elements())
+
+    def elements(self) -> Iterator[Any]:
+        self.get_event()
+        while not self.check_event(yaml.MappingEndEvent, yaml.SequenceEndEvent):
+            yield self.value()
+        self.get_event()
+
+    def value(self) -> Any:
+        return self.construct_document(self.compose_node(None, 0))  # type: ignore[no-untyped-call]
+
+
+_Yaml.add_constructor("tag:yaml.org,2002:timestamp", _Yaml.construct_scalar)  # type: ignore[type-var]  # times stay text

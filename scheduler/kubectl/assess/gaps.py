@@ -1,0 +1,92 @@
+"""Says what an assessment could not count."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+
+from scheduler.kubectl.assess import dump_files, inputs
+from scheduler.model import levels, plugin_resources, reasons
+from scheduler.service.offline import clusters, jobs
+from scheduler.workloads import identities, operators
+from scheduler.workloads.groups import group_rules
+
+NAMED = 3
+
+RACK_LIKE = re.compile(r"(^|[-./_])(rack|block|leaf|switch)", re.I)
+
+
+def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
+    """Yield a sentence for each gap."""
+    yield from _of_nodes(cluster)
+    yield from _of_levels(cluster)
+    if unreadable := cluster.known.store.unreadable:
+        (store, key), problem = min(unreadable.items())
+        yield (
+            f"{reasons.counted(len(unreadable), 'object is', 'objects are')} left out, and what they hold counts as free. "
+            f"The first is {'/'.join(key).lstrip('/')} of the {store}: {problem}."
+        )
+    remedy = "" if read.listed_at else f" To add them, {dump_files.COMPLETE}."
+    yield from (f"{text}{remedy}" for text in _of_owners(cluster))
+    if not read.listed_at:  # else a permission was named, or the cluster has no such objects
+        yield from (f"{text}{remedy}" for text in _of_missing_kinds(cluster))
+
+
+def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
+    topology, rejected = cluster.compiled.topology, cluster.compiled.rejected
+    if rejected:
+        name = min(rejected)
+        yield f"The GPUs of {reasons.counted(len(rejected), 'node')} are not counted. Node {name}: {rejected[name]}."
+    without_gpus = (cluster.known.live.node(each.name) for each in topology.nodes if not each.gpus)
+    sliced = [node.name for node in without_gpus if node is not None and plugin_resources.accelerators(node.extended)]
+    if sliced:
+        yield (
+            f"A device plugin offers only MIG partitions, time slices or cores on {reasons.counted(len(sliced), 'node')} "
+            f"({reasons.first(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
+        )
+    planned = {machine.driver for machine in cluster.known.live.machines()}
+    if others := sorted({part.driver for part in cluster.known.store["slices"].values()} - planned):
+        yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.some(others, NAMED)}."
+
+
+def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
+    topology, spellings = cluster.compiled.topology, cluster.compiled.spellings
+    coarse = {spellings.get(label) for label in levels.COARSE}
+    finer = [row for row, level in enumerate(topology.tree.levels[1:-1], 1) if level not in coarse]
+    outside = (topology.tree.ancestor[finer] < 0).all(axis=0) & (topology.gpus > 0)
+    if not outside.any():
+        return
+    nodes = (
+        cluster.known.store["nodes"]["", node.name]
+        for node, lacks in zip(topology.nodes, outside, strict=True)
+        if lacks
+    )
+    labels = Counter(key for node in nodes for key, _ in node.labels if RACK_LIKE.search(key))
+    label = max(sorted(labels), key=labels.__getitem__, default="LABEL")
+    count, total = int(outside.sum()), int((topology.gpus > 0).sum())
+    which = "No GPU node has a" if count == total else f"{count:,} of {total:,} GPU nodes have no"
+    yield (
+        f"{which} rack label that Muster knows, so jobs there are compared by zone at most. "
+        f"If a label names the racks, add --level-labels {label}."
+    )
+
+
+def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
+    if lacking := [job.seen.waiting_for for job in cluster.jobs if job.lacks_owner]:
+        yield (
+            f"The size of {reasons.counted(len(lacking), 'job')} is unknown, because the objects that describe them were "
+            f"not read ({reasons.first(lacking, NAMED)}). They count neither as partly started nor as across racks."
+        )
+
+
+def _of_missing_kinds(cluster: clusters.Cluster) -> Iterator[str]:
+    """Yield the kinds that GPU pods refer to, and of which a dump has no object."""
+    known, served = cluster.known, cluster.known.store.served
+    living = [pod for pod in known.store["pods"].values() if jobs.asks_for_devices(pod) and not pod.gone]
+    if "slices" not in served and any(pod.claims for pod in living):
+        yield "Pods have ResourceClaims, but the dump has no ResourceSlices: the GPUs of DRA drivers are not counted."
+    if not jobs.has_volumes(known) and any(pod.volumes and not pod.node for pod in living):
+        yield "Pending pods have volumes that the dump lacks: these are taken to be usable on every node."
+    if not any(group.watch.store in served for group in operators.registry().groups_by_key.values()):
+        alone = (pod for pod in living if (gang := known.gang_of(pod)) and gang.kind == identities.STANDALONE)
+        if count := sum(bool(group_rules.key_of(pod)) for pod in alone):
+            yield f"The dump has no PodGroups, so {reasons.counted(count, 'pod')} that name one count as standalone pods."

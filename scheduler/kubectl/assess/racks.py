@@ -1,0 +1,74 @@
+"""Finds the running jobs that span several racks although one rack could hold them."""
+
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.gang.constraints import separate_roles
+from scheduler.model import gangs
+from scheduler.node_rules import framework
+from scheduler.placement import engine, placements
+from scheduler.placement.feasibility import node_capacity
+from scheduler.service.offline import clusters, jobs
+from scheduler.snapshot import bulk, trees
+
+
+@dataclass(frozen=True, slots=True)
+class SpreadJob:
+    """A job in several domains of a level; `fits_in` names one that has the capacity now, or is ""."""
+
+    job: jobs.Job
+    level: str
+    domains: int
+    fits_in: str = ""
+
+
+def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
+    """Yield the jobs, the largest first. Each one that fits now is moved, so that no free GPU is promised twice."""
+    machine, tree = cluster.usage.machine, cluster.compiled.topology.tree
+    snapshot, when_empty = machine.snapshot, dict[Hashable, bool]()
+    empty = machine.search.on(node_capacity.empty_fleet(cluster.compiled.topology))
+    for spread, gang in sorted(_candidates(cluster), key=lambda pair: (-pair[1].gpus, pair[1].name)):
+        shape = gang.roles, gang.constraint, gang.balances, gang.roles_apart, gang.label_rules, gang.alike
+        if shape not in when_empty:
+            is_possible = machine.never(gang) is None
+            when_empty[shape] = is_possible and isinstance(separate_roles.place(empty, gang, ()), placements.Placement)
+        if not when_empty[shape]:
+            continue
+        free = machine.foreign.without(snapshot, cluster.usage.holders(spread.job.bound))
+        if free is not snapshot and engine.fits(free, gang, machine.scoring):
+            answer = separate_roles.place(machine.search.on(free), gang, ())
+            if isinstance(answer, placements.Placement):
+                bulk.take_all(free, answer.grants)
+                domain = tree.ancestor[tree.levels.index(spread.level)][answer.grants[0].node]
+                snapshot, spread = free, replace(spread, fits_in=tree.names[domain])
+        yield spread
+
+
+def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Gang]]:
+    """Yield the jobs that run whole in several racks, each with the gang that asks for one rack.
+
+    Pods of which one is enough to start work on their own, as the replicas do for which Volcano makes a PodGroup.
+    """
+    topology = cluster.compiled.topology
+    tree = topology.tree
+    for job in cluster.jobs:
+        gang, nodes = job.seen.gang, {pod.node for pod in job.bound}
+        if gang is None or not 1 < gang.minimum <= len(job.bound) or not nodes <= topology.row.keys():
+            continue
+        rows = [topology.row[node] for node in nodes]
+        level = _rack_level(tree, rows)
+        if level is None or (domains := len(set(tree.ancestor[level][rows].tolist()))) < 2:
+            continue
+        if len(job.bound) < gang.size:
+            bound = {pod.uid for pod in job.bound}
+            gang = gangs.left(gang, {member.rank for member in job.seen.members if member.pod.uid in bound})
+        every, name = {role.name for role in gang.roles}, tree.levels[level]
+        yield SpreadJob(job, name, domains), framework.in_one_domain(replace(gang, min_member=0), every, name, tree)
+
+
+def _rack_level(tree: trees.CompiledTree, rows: Sequence[int]) -> int | None:
+    """Return the level of some nodes that is called rack, or else their finest one whose domains join several nodes."""
+    shared = [level for level in range(len(tree.levels) - 2, 0, -1) if tree.ancestor[level][rows].min() >= 0]
+    named = (level for level in shared if tree.levels[level].endswith("rack"))
+    joining = (level for level in shared if (tree.last_node - tree.first_node)[tree.ancestor[level][rows]].max() > 1)
+    return next(named, None) or next(joining, None)

@@ -1,0 +1,79 @@
+"""One run of the command: reads a cluster or its dump, assesses it, and writes the result."""
+
+import asyncio
+import contextlib
+import gc
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+import yaml
+
+from scheduler.cluster import fleet
+from scheduler.common import bad_input, scheduler_client
+from scheduler.common.telemetry import logs
+from scheduler.kubectl import tables
+from scheduler.kubectl.assess import api_lists, assessments, dump_files, inputs, pages, report_types, sections
+from scheduler.service.offline import clusters, listings
+
+PAGE_ROWS = 200
+"""Rows of each table on the HTML page, unless ``--limit`` is larger."""
+
+
+def assess(
+    source: Sequence[Path] | scheduler_client.Location, level_labels: tuple[str, ...] = (), dump: Path | None = None
+) -> report_types.Assessment:
+    """Assess the files of a dump, or a cluster.
+
+    Raises
+    ------
+    BadInput
+        A file can't be read, or a permission is missing.
+    """
+    logs.to_stderr("critical")  # what the scheduler would log is in the notes
+    listing = listings.Listing(fleet.Options(level_labels=level_labels))
+    with _without_collections(), inputs.Input(listing, dump) as read:
+        if isinstance(source, scheduler_client.Location):
+            asyncio.run(api_lists.read(source, read))
+        else:
+            dump_files.read(source, read)
+        _check_labels(listing, level_labels)
+        read.progress("reading jobs")
+        cluster = clusters.read(listing)
+        read.progress("placing jobs")
+        return assessments.of(cluster, read)
+
+
+def write(assessment: report_types.Assessment, output: str | None, page: Path | None, limit: int) -> None:
+    """Print an assessment in a format, None for tables, and write its page to a file."""
+    if page is not None:
+        page.write_text(pages.html_of(assessment, max(limit, PAGE_ROWS)), encoding="utf-8")
+    match output:
+        case "json":
+            sys.stdout.write(msgspec.json.format(msgspec.json.encode(assessment)).decode() + "\n")
+        case "yaml":
+            sys.stdout.write(yaml.safe_dump(msgspec.to_builtins(assessment), sort_keys=False, allow_unicode=True))
+        case "html":
+            sys.stdout.write(pages.html_of(assessment, max(limit, PAGE_ROWS)))
+        case _:
+            sections.show(tables.Paper.standard(), assessment, limit)
+
+
+def _check_labels(listing: listings.Listing, level_labels: Sequence[str]) -> None:
+    for label in level_labels:
+        if not any(key == label for node in listing.known.store["nodes"].values() for key, _ in node.labels):
+            remedy = "name labels that kubectl get nodes --show-labels prints"
+            raise bad_input.BadInput(f"no node has the label {label}", file="--level-labels", remedy=remedy)
+
+
+@contextlib.contextmanager
+def _without_collections() -> Iterator[None]:
+    """Pause the cycle collector: nearly all that is allocated stays, and it would walk over that again and again."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()

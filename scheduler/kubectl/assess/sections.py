@@ -1,0 +1,134 @@
+"""An assessment as titled tables, which the terminal and the HTML page both show."""
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from scheduler.common.apiserver import timestamps
+from scheduler.kubectl import tables
+from scheduler.kubectl.assess import report_types, texts
+from scheduler.model import reasons
+
+WIDTH = 120
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """One figure: its rows, most important first, and its definition."""
+
+    title: str
+    heads: tuple[str, ...]
+    rows: Sequence[Sequence[object]]
+    definition: str
+
+    def omitted(self, limit: int) -> str:
+        """Say how many rows are beyond a limit; "" for none."""
+        more = len(self.rows) - limit
+        return f"... and {more:,} more; --limit shows more, and -o json all." if more > 0 else ""
+
+
+def headline(found: report_types.Assessment) -> str:
+    """Say what was read."""
+    counts = ((found.nodes, "node"), (found.gpus.total, "GPU"), (found.pods, "pod"))
+    sizes = ", ".join(f"{texts.number(count)} {word}{'s' * (count != 1)}" for count, word in counts)
+    return f"{found.source}{f' at {found.at}' * bool(found.at)}: {sizes}"
+
+
+def account(found: report_types.Assessment) -> Iterator[tuple[str, report_types.Gpus, str]]:
+    """Yield field, GPUs and share of each part of the account."""
+    for name in texts.ACCOUNT if found.gpus.total else ():
+        count = getattr(found.gpus, name)
+        yield name, count, f"{100 * count / found.gpus.total:.1f}"
+
+
+def of(found: report_types.Assessment) -> Iterator[Section]:
+    """Yield the four figures."""
+    defined = found.definitions
+    yield Section(
+        "Partly started jobs",
+        ("NAMESPACE", "JOB", "PODS ON NODES", "GPUS HELD", "PENDING FOR"),
+        [
+            (*_called(job), f"{job.bound_pods} of {job.needed_pods}", job.gpus, _age(job.since, found.at))
+            for job in found.partly_started
+        ],
+        defined["partlyStarted"],
+    )
+    yield Section(
+        "Jobs across racks that would fit in one",
+        ("NAMESPACE", "JOB", "PODS", "GPUS", "SPANS", "WOULD FIT"),
+        [
+            (
+                *(*_called(job), job.pods, job.gpus, reasons.counted(job.domains, job.level)),
+                f"now, in {job.fits_now_in}" if job.fits_now_in else "if other jobs moved",
+            )
+            for job in sorted(found.across_racks, key=lambda job: not job.fits_now_in)
+        ],
+        defined["acrossRacks"],
+    )
+    yield Section(
+        "Free GPUs that no pending job can use",
+        ("GPUS", "NODES", "SUCH AS", "WHY"),
+        [(part.gpus, len(part.nodes), part.nodes[0], texts.OBSTACLES[part.obstacle]) for part in found.stranded],
+        defined["stranded"],
+    )
+    order = list(texts.VERDICTS)
+    yield Section(
+        "Pending jobs",
+        ("NAMESPACE", "JOB", "PODS", "GPUS", "AGE", "WITH MUSTER"),
+        [
+            (*_called(job), job.pods, job.gpus, _age(job.since, found.at), _outcome(job))
+            for job in sorted(found.pending, key=lambda job: order.index(job.verdict))
+        ],
+        defined["pending"],
+    )
+
+
+def show(paper: tables.Paper, found: report_types.Assessment, limit: int) -> None:
+    """Write an assessment for a terminal."""
+    paper.line(headline(found))
+    paper.line()
+    for sentence in found.summary:
+        _paragraph(paper, sentence, "bold")
+    if rows := [(count, share, texts.ACCOUNT[name]) for name, count, share in account(found)]:
+        paper.line()
+        paper.table(("GPUS", "%", "EACH GPU COUNTS ONCE"), rows)
+    for section in (section for section in of(found) if section.rows):
+        paper.line()
+        paper.line(section.title, "bold")
+        paper.table(section.heads, section.rows[:limit])
+        if omitted := section.omitted(limit):
+            paper.line(omitted)
+    definitions = found.definitions.values() if found.gpus.total or found.pending else ()
+    for title, paragraphs, style in (("Notes", found.notes, "yellow"), ("Definitions", definitions, "dim")):
+        if paragraphs:
+            paper.line()
+            paper.line(title, "bold")
+        for paragraph in paragraphs:
+            _paragraph(paper, paragraph, style, "- ")
+
+
+def _paragraph(paper: tables.Paper, text: str, style: str, bullet: str = "") -> None:
+    indent = " " * len(bullet)
+    for line in textwrap.wrap(bullet + text, WIDTH, subsequent_indent=indent, break_on_hyphens=False):
+        paper.line(line, style)
+
+
+def _called(job: report_types.JobName) -> tuple[str, str]:
+    return job.namespace, f"{job.kind}/{job.name}"
+
+
+def _outcome(job: report_types.Pending) -> str:
+    verdict = texts.VERDICTS[job.verdict]
+    if job.verdict in ("Starts", "FitsOnceAdmitted"):
+        return f"{verdict}{' whole' * job.partly_started}: {job.message}"
+    return f"{verdict}: {f'{job.reason}: ' * bool(job.reason)}{job.message}"
+
+
+def _age(since: str, now: str) -> str:
+    """Write a duration in its largest unit, as kubectl does; "-" where a time is unknown."""
+    try:
+        age_s = max(0, int(timestamps.seconds(now) - timestamps.seconds(since)))
+    except (TypeError, ValueError):
+        return "-"
+    units = ((86_400, "d"), (3600, "h"), (60, "m"))
+    return next((f"{age_s // unit_s}{unit}" for unit_s, unit in units if age_s >= 2 * unit_s), f"{age_s}s")

@@ -1,0 +1,99 @@
+"""Submits the pending jobs of a cluster to a copy of its decision machine."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+from scheduler.gang import decision_machine, effects, events
+from scheduler.gang.diagnosis import diagnoses
+from scheduler.model import gangs, reasons
+from scheduler.placement import placements
+from scheduler.service.offline import clusters, jobs
+from scheduler.workloads import operators
+
+
+@dataclass(frozen=True, slots=True)
+class Submission:
+    """What is asked for a job: all its pods, or only the pending ones. `gang` is None while it can't be planned."""
+
+    job: jobs.Job
+    gang: gangs.Gang | None
+    whole: bool
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The machine after all submissions, and its answers by gang. A gang that waits has one only if it was explained."""
+
+    machine: decision_machine.Machine
+    answers: dict[str, placements.Placement | reasons.Rejection] = field(default_factory=dict)
+
+
+def is_partly_started(job: jobs.Job) -> bool:
+    """Return whether a job has some pods on nodes, and fewer than it needs.
+
+    A group without templates that has no pending pod may have had its pods: those that finished can be deleted.
+    """
+    expects_more = bool(job.pending) or operators.of(job.seen.identity).has_templates
+    return 0 < len(job.bound) < job.needed and expects_more and not job.lacks_owner
+
+
+def submissions(every: Iterable[jobs.Job], restart: bool) -> list[Submission]:
+    """Return what the jobs wait for, in the order of Muster's queue; with `restart` partly started jobs start anew."""
+    waiting = (job for job in every if job.pending or not job.bound or is_partly_started(job))
+    asked = (_submission(job, not job.bound or (restart and is_partly_started(job))) for job in waiting)
+    return sorted(asked, key=lambda each: (each.job.in_kueue, -priority(each.job), each.job.created, each.job.key))
+
+
+def priority(job: jobs.Job) -> int:
+    """Return the priority of a job, also of one that can't be planned."""
+    return job.seen.gang.priority if job.seen.gang else min((pod.priority for pod in job.pending), default=0)
+
+
+def _submission(job: jobs.Job, whole: bool) -> Submission:
+    gang = job.seen.gang if job.seen.complete else None
+    if gang is not None and not whole:
+        pending = {pod.uid for pod in job.pending}
+        ranks = {member.rank for member in job.seen.members if member.pod.uid in pending}
+        gang = replace(gangs.left(gang, ranks), min_member=max(1, job.needed - len(job.bound))) if ranks else None
+    return Submission(job, gang and replace(gang, preempts=False), whole)
+
+
+def serve(cluster: clusters.Cluster, asked: Sequence[Submission], explain: bool) -> Outcome:
+    """Free what the submitted pods hold, and submit their gangs one by one.
+
+    The jobs that Kueue holds come last, and after the others were explained: they take nothing from these.
+    """
+    outcome = Outcome(cluster.usage.machine.copy())
+    own = ((*each.job.pending, *(each.job.bound if each.whole else ())) for each in asked)
+    if holders := [holder for members in own for holder in cluster.usage.holders(members)]:
+        outcome.machine.handle(events.Vacated(holders[0], tuple(holders[1:])), 0.0)
+    for in_kueue in (False, True):
+        queued = [each.gang for each in asked if each.gang is not None and each.job.in_kueue == in_kueue]
+        for gang in queued:
+            _submit(gang, outcome)
+        outcome.answers.update(_refusals(outcome.machine, queued) if explain else ())
+    return outcome
+
+
+def _submit(gang: gangs.Gang, outcome: Outcome) -> None:
+    for effect in outcome.machine.handle(events.GangSubmitted(gang), 0.0):
+        if isinstance(effect, effects.Start):
+            outcome.answers[effect.gang.name] = effect.placement
+        elif isinstance(effect, effects.Reject):
+            diagnosed = diagnoses.of_effect(outcome.machine, effect)
+            assert isinstance(diagnosed, effects.Reject)
+            outcome.answers[effect.gang.name] = diagnosed.rejection
+
+
+def _refusals(
+    machine: decision_machine.Machine, queued: Sequence[gangs.Gang]
+) -> Iterator[tuple[str, reasons.Rejection]]:
+    """Yield why gangs wait. One diagnosis holds for all gangs that ask for the same."""
+    by_shape: dict[int, reasons.Rejection | None] = {}
+    for gang in queued:
+        if (entry := machine.queue.waiting.get(gang.name)) is None:
+            continue
+        if id(entry.shape) not in by_shape:
+            by_shape[id(entry.shape)] = diagnoses.why(machine, gang.name)
+        if (refusal := by_shape[id(entry.shape)]) is not None:
+            yield gang.name, replace(refusal, gang=gang.name)

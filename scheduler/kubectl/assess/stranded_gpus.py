@@ -1,0 +1,48 @@
+"""Finds the free GPUs that no pending job can use, and what keeps the jobs from each node."""
+
+from collections.abc import Iterator
+from typing import get_args
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.gang import decision_machine
+from scheduler.kubectl.assess import report_types
+from scheduler.placement.feasibility import device_capacity, node_capacity
+from scheduler.snapshot import snapshots
+
+OBSTACLES: tuple[report_types.Obstacle, ...] = get_args(report_types.Obstacle)
+"""In the order in which a pod meets them. A node counts under the last one that any waiting pod reaches."""
+
+
+def free_milli(snapshot: snapshots.Snapshot) -> NDArray[np.int64]:
+    """Return the thousandths of GPUs that are free on each schedulable node."""
+    return np.asarray(snapshot.gpu_free.sum(axis=1, dtype=np.int64) * snapshot.up)
+
+
+def by_obstacle(
+    machine: decision_machine.Machine, free: NDArray[np.int64]
+) -> Iterator[tuple[int, report_types.Stranded]]:
+    """Divide what stays free in a machine that has started all it can; yield nothing if no job waits there for GPUs.
+
+    Each part comes with its thousandths of GPUs.
+    """
+    snapshot, nodes = machine.snapshot, machine.snapshot.topology.nodes
+    roles = (role for entry in machine.queue.waiting.values() for role in entry.gang.roles)
+    asked = {way for role in roles for way in (role.request, *role.request.alternatives) if way.gpus}
+    if not asked:
+        return
+    reached = np.zeros(len(nodes), dtype=np.int64)
+    for demand in map(machine.scoring.demand, asked):
+        has_gpus, fits = (
+            device_capacity.devices_that_fit(snapshot, demand),
+            node_capacity.pods_that_fit(snapshot, demand),
+        )
+        np.maximum(reached, np.count_nonzero((demand.eligible, has_gpus, fits), axis=0), out=reached)
+    for step, obstacle in enumerate(OBSTACLES):
+        rows = np.flatnonzero((reached == step) & (free > 0))
+        if milli := int(free[rows].sum()):
+            yield (
+                milli,
+                report_types.Stranded(obstacle, report_types.gpus(milli), sorted(nodes[row].name for row in rows)),
+            )

@@ -1,0 +1,108 @@
+"""The definitions of the figures, and the sentences that sum an assessment up."""
+
+from collections.abc import Iterator, Mapping
+
+from scheduler.kubectl.assess import report_types
+from scheduler.model import reasons
+
+DEFINITIONS = {
+    "job": "A job is the pods that Muster would start together, in any namespace and for any scheduler. A plain Job with "
+    "parallelism N is one gang of N pods, as it is for Muster's scheduler, even if its pods could work alone. Only pods "
+    "that ask for devices count. The figures are of one moment, and count GPUs as allocated, not as busy.",
+    "partlyStarted": "A job is partly started if some of its pods have nodes, but fewer than its minimum. The GPUs of "
+    "these pods count. A job that was created seconds ago may still be starting.",
+    "acrossRacks": "A running job counts if its pods are in several racks, and one rack could hold it by its requests, "
+    "selectors and tolerations. It fits now if its own GPUs and free ones suffice; no free GPU is offered to two jobs. "
+    "Without a level called rack, the finest level above the node stands for it.",
+    "stranded": "Free GPUs of schedulable nodes count if they stay free after every pending job that fits has started, "
+    "while another job still waits for GPUs. Running pods stay where they are. A job that could never fit is no demand.",
+    "pending": "Muster's decision machine gets the jobs by priority, then by age, and starts each one that fits whole. "
+    "Partly started jobs give their GPUs back first, because Muster would not have started a part. Nothing is preempted, "
+    "and no quota applies. Jobs that Kueue has not admitted come last, without the flavor that Kueue will assign.",
+}
+
+ACCOUNT = {
+    "partly_started": "held by partly started jobs",
+    "across_racks": "in jobs across racks that would fit in one now",
+    "across_busy_racks": "in jobs across racks that would fit in one if others moved",
+    "stranded": "free, but no pending job can use them",
+    "other_in_use": "in use otherwise",
+    "usable_by_pending": "free, and pending jobs fit on them",
+    "idle": "free, and no job waits for them",
+    "unavailable": "unused on cordoned or failed nodes, or tainted",
+}
+"""What each field of `report_types.Account` counts, the losses first."""
+
+LOSSES = ("partly_started", "across_racks", "across_busy_racks", "stranded")
+
+OBSTACLES: Mapping[report_types.Obstacle, str] = {
+    "JobDoesNotFit": "a waiting pod would fit on the node, but not its whole job",
+    "OtherResources": "the node has the GPUs for a waiting pod, but lacks CPU, memory or another resource",
+    "TooFewOnNode": "the node has fewer free GPUs than any waiting pod needs",
+    "NodeNotEligible": "no waiting pod may use the node: GPU model, selector or taint",
+}
+
+VERDICTS: Mapping[report_types.Verdict, str] = {
+    "Starts": "starts",
+    "FitsOnceAdmitted": "fits once admitted",
+    "Waits": "waits",
+    "NeverFits": "never fits",
+    "Unknown": "can't be planned",
+}
+"""In the order of the table."""
+
+
+def number(gpus: report_types.Gpus) -> str:
+    """Write a number of GPUs."""
+    return f"{round(gpus, 3):,}"
+
+
+def _gpus(count: report_types.Gpus) -> str:
+    return f"{number(count)} GPU{'s' * (count != 1)}"
+
+
+def summary(found: report_types.Assessment) -> Iterator[str]:
+    """Yield a sentence for each loss, or that there is none, and one about the pending jobs."""
+    if losses := list(_losses(found)):
+        yield from losses
+    elif not found.gpus.total:
+        yield "No GPUs were found, so there is no loss to count."
+    else:
+        but = " See the notes for what was not counted." * bool(found.notes)
+        yield (
+            "Nothing is lost now: no job is partly started, none spans racks although one would hold it, "
+            f"and no free GPU is out of reach of a waiting job.{but}"
+        )
+    yield from _starts(found.pending)
+
+
+def _losses(found: report_types.Assessment) -> Iterator[str]:
+    account = found.gpus
+    if found.partly_started:
+        jobs = reasons.counted(len(found.partly_started), "partly started job holds", "partly started jobs hold")
+        yield f"{jobs} {_gpus(account.partly_started)}."
+    if found.across_racks:
+        jobs, now = found.across_racks, sum(bool(job.fits_now_in) for job in found.across_racks)
+        level = jobs[0].level if len({job.level for job in jobs}) == 1 else "rack"
+        when = {len(jobs): " now", 0: " if other jobs moved"}.get(now, f", {now} of them now")
+        yield (
+            f"{reasons.counted(len(jobs), 'job')} with {_gpus(account.across_racks + account.across_busy_racks)} "
+            f"{'spans' if len(jobs) == 1 else 'span'} several {level}s and would fit in one{when}."
+        )
+    if account.stranded:
+        free = account.stranded + account.usable_by_pending
+        yield f"No pending job can use {number(account.stranded)} of the {number(free)} free GPUs."
+
+
+def _starts(pending: list[report_types.Pending]) -> Iterator[str]:
+    if not pending:
+        yield "No job is pending."
+        return
+    starting = [job for job in pending if job.verdict == "Starts"]
+    jobs = reasons.counted(len(pending), "pending job")
+    if starting:
+        yield f"Muster would start {len(starting)} of {jobs} now, on {_gpus(sum(job.starting_gpus for job in starting))}."
+    else:
+        yield f"Muster would start {'none of' if len(pending) > 1 else '0 of'} {jobs} now."
+    if fitting := sum(job.verdict == "FitsOnceAdmitted" for job in pending):
+        yield f"{reasons.counted(fitting, 'job')} would fit, but Kueue has not admitted {'it' if fitting == 1 else 'them'}."
