@@ -22,6 +22,7 @@ import yaml
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import access, client, errors, priorities
 from scheduler.kubectl import agent_tools, approvals, records, tables, views
+from scheduler.kubectl.assess import options
 
 FAILED, UNREACHABLE, MISSING, NO_ROOM = 1, 3, 4, 5
 
@@ -158,10 +159,14 @@ def group() -> None:
     """Ask Muster where gangs of GPU pods are, why there, and why not yet.
 
     \b
+    kubectl muster assess
     kubectl muster gangs -A
     kubectl muster explain gang train -n ml
     kubectl muster whatif -f jobset.yaml && kubectl apply -f jobset.yaml
     """
+
+
+group.add_command(options.assess)
 
 
 @group.command()

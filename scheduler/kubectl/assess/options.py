@@ -47,7 +47,7 @@ WRITTEN = click.Path(dir_okay=False, writable=True, path_type=Path)
 @click.option("--context", help="Context of the kubeconfig; the current one without.")
 @click.option("--as", "user", default="", help="Act as this user, as in kubectl.")
 @click.option("--as-group", "groups", multiple=True, help="Group of the user of --as; may be repeated.")
-def command(output: str | None, page: Path | None, limit: int, print_role: bool, **values: Any) -> None:
+def assess(output: str | None, page: Path | None, limit: int, print_role: bool, **values: Any) -> None:
     """Show what a cluster loses now. Needs no installation, and only lists objects.
 
     It counts GPUs held by partly started jobs, jobs across racks that would fit in one, and free GPUs that no pending job
