@@ -33,7 +33,19 @@ async def offered(*words: str) -> tuple[list[str], str]:
     [
         (
             [""],
-            ["approvals", "approve", "console", "doctor", "explain", "gangs", "mcp", "top", "topology", "whatif"],
+            [
+                "approvals",
+                "approve",
+                "assess",
+                "console",
+                "doctor",
+                "explain",
+                "gangs",
+                "mcp",
+                "top",
+                "topology",
+                "whatif",
+            ],
             ":4",
         ),
         (["to"], ["top", "topology"], ":4"),
