@@ -173,10 +173,14 @@ def _gang(
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
     )
     sets = {podset.name: podset for podset in asked.podsets}
-    if identity.kind == identities.ANNOTATED:
-        gang = annotated_sets.as_planned(gang, sets)
-    owner = asked.owner if asked.owner.uid else pods.Owner()
     item = operator.owner(identity, view.objects) if operator else None
+    if identity.kind == identities.ANNOTATED:
+        item = operators.of(identity).described(identity, view.objects)
+        above = annotations.read(outlines.annotations(item), f"{asked.owner.kind} {asked.owner.name}", whole=False)
+        gang = annotated_sets.as_planned(gang, sets)
+        if above.required or above.preferred:
+            gang = replace(gang, constraint=gangs.TopologyConstraint(above.required, above.preferred))
+    owner = asked.owner if asked.owner.uid else pods.Owner()
     outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
     # Kueue copies only the specs of plain pods.
     plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()

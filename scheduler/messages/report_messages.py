@@ -8,6 +8,7 @@ from scheduler.gang.reservations import reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.lifecycle.phases import inherited_claims
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.views import scheduler_signs, unbound_pods
@@ -25,6 +26,12 @@ def describe(ctx: Context, report: Report) -> str:
     """Return the message of a report; its `detail` or `cause` for a topic that has no words of its own."""
     words = _WORDS.get(report.topic)
     return words(ctx, report) if words else report.detail or step_messages.text(report.cause)
+
+
+def _unknown_scheduler(ctx: Context, report: Report) -> str:
+    scheduler = report.pods[0].scheduler
+    is_unknown = bool(unknown_schedulers.ignored_pods(ctx, scheduler))
+    return f"; they hold their devices, but {step_messages.unknown_scheduler(scheduler)}" if is_unknown else ""
 
 
 def claim_replaced(lost: list[pods.Pod]) -> str:
@@ -133,7 +140,7 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.INCOMPLETE: lambda ctx, r: gang_messages.incomplete(r.gang) + missing_pod_messages.incomplete(ctx, r.gang),
     Topic.PLAN_DROPPED: lambda _, r: gang_messages.incomplete(r.gang),
     Topic.HELD_BY_KUEUE: lambda ctx, r: kueue_messages.not_admitted(ctx, r.gang),
-    Topic.NO_VERDICT: lambda _, r: gang_messages.unjudged(r.pods[0].scheduler),
+    Topic.NO_VERDICT: lambda ctx, r: gang_messages.unjudged(r.pods[0].scheduler) + _unknown_scheduler(ctx, r),
     Topic.REFUSED: _refused,
     Topic.BELOW_QUORUM: lambda ctx, r: _not_bound(r, _quorum(ctx, r)),
     Topic.GROUP_MEMBER_GATED: _gated_member,
@@ -141,7 +148,9 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
         r.pods, *unbound_pods.unattached(ctx, r.gang, r.pods)
     ),
     Topic.VOLUMES_UNPROVISIONED: lambda ctx, r: _not_bound(r, _volumes(ctx, r)),
-    Topic.SCHEDULER_SILENT: lambda ctx, r: gang_messages.unheard(r.pods, ctx.patience.bind_s),
+    Topic.SCHEDULER_SILENT: lambda ctx, r: (
+        gang_messages.unheard(r.pods, ctx.patience.bind_s) + _unknown_scheduler(ctx, r)
+    ),
     Topic.BIND_TIMEOUT: _timeout,
     Topic.QUORUM_TIMEOUT: lambda ctx, r: _unbound(r, _quorum(ctx, r)),
     Topic.STRANDED: _stranded,

@@ -24,6 +24,14 @@ def avoided(gang: TrackedGang) -> str:
     return wording.suffix(gang.status.avoided)
 
 
+def unknown_scheduler(scheduler: str) -> str:
+    """Say that nothing shows that a scheduler exists."""
+    return (
+        f"no scheduler {scheduler} has bound or refused any pod, so it may not exist: install it, or recreate the pods "
+        "with schedulerName: default-scheduler (the gang scheduling option of an operator overwrites that field)"
+    )
+
+
 def _other_gangs(count: int, group: str) -> str:
     return f"room for {counted(count, 'more pod')} of {group}, which are of other gangs"
 
@@ -46,6 +54,7 @@ wording.define(
     GroupLacksCapacity=_other_gangs,
     ReservedForGroup=lambda count, group: f"{_other_gangs(count, group)}; its own devices are kept",
     LatePod="its {role}",
+    SchedulerUnknown=lambda scheduler: f"its scheduler; {unknown_scheduler(scheduler)}",
     MembersUnplaced="nodes for its pods without devices",
     MemberRefused="room for pod {pod}, which needs no devices; kube-scheduler says: {refusal}",
     MemberBeyondEvictions=lambda pod, refusal: (

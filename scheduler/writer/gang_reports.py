@@ -17,7 +17,14 @@ from scheduler.forecast import start_times
 from scheduler.gang import capacity_search
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
-from scheduler.messages import annotation_advice, gang_messages, level_advice, refusal_messages, step_messages
+from scheduler.messages import (
+    annotation_advice,
+    gang_messages,
+    level_advice,
+    refusal_messages,
+    standalone_advice,
+    step_messages,
+)
 from scheduler.model import names, reasons
 from scheduler.writer import (
     event_recorder,
@@ -117,7 +124,9 @@ class GangReports:
             self._write_status(gang, ENDING, text)
 
     def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Annotations of the gang do nothing, or rules of its pods."""
+        """Annotations of the gang do nothing, or rules of its pods; or it is one pod of several that should be a gang."""
+        if text := standalone_advice.no_gang(self.known, gang.workload):
+            self._record(gang, kubernetes_events.Reason.NO_GANG, text)
         for text in annotation_advice.unread(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
         for text in level_advice.needed(self.known.live, gang.workload):

@@ -47,6 +47,7 @@ class Reason(enum.Enum):
     PODS_REPLACED = ("PodsReplaced", "Warning", "Following")
     ANNOTATION_NOT_READ = ("AnnotationNotRead", "Warning", "Reading")
     LEVEL_MISSING = ("LevelMissing", "Warning", "Reading")
+    NO_GANG = ("NoGang", "Warning", "Reading")
     WHOLE_GPU_ASKED = ("WholeGPUAsked", "Normal", "Reading")
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")

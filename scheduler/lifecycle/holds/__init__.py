@@ -8,7 +8,7 @@ from collections.abc import Callable
 from scheduler.cluster import foreign_devices
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.holds import group_minimum, self_affinity, stale_gangs, unplaced_members
+from scheduler.lifecycle.holds import group_minimum, self_affinity, stale_gangs, unknown_schedulers, unplaced_members
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.workloads import holds, operators
 from scheduler.workloads.holds import Verdict
@@ -44,6 +44,7 @@ HOLDS: tuple[Hold, ...] = (
     *(_of_operator(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
     _before_start(hold_until_devices_are_distinct),
+    _before_start(unknown_schedulers.hold_until_scheduler_answers),
     _before_start(unplaced_members.hold_for_late_pod),
     _before_start(unplaced_members.hold_while_member_would_preempt),
     _before_start(unplaced_members.hold_until_members_fit),

@@ -92,7 +92,7 @@ def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGa
 
 
 def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedGang:
-    """Give the first standalone pod of its kind a preference for the nodes where most of its waiting peers fit."""
+    """Give the first standalone pod of its kind a preference for the nodes where most of its peers fit."""
     gang, known = workload.gang, ctx.known
     if gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return workload
@@ -200,7 +200,9 @@ def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.
         return None
     waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity)
     peers = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
-    return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(peers, _unmade(pod, known))
+    # Only a StatefulSet says how many more will come. For any other pod, the domain with the most capacity is the safest.
+    coming = _unmade(pod, known) if _ordinals(pod, known) else itertools.repeat(pod)
+    return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(peers, coming)
 
 
 def _by_claim(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:

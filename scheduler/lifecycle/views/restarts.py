@@ -1,4 +1,4 @@
-"""For how long the devices of an operator's job are kept when no pod is left: Muster does not read such kinds as PyTorchJob."""
+"""For how long the devices of an operator's job are kept when no pod is left: Muster may not watch its kind."""
 
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views

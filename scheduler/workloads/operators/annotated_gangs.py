@@ -59,7 +59,17 @@ class Annotated(interfaces.GangOperator):
             outlines.IndexedPod(None, pod, turn=(0, in_part and not group_labels.leads(pod), False)) for pod in members
         )
         part = replace(group_outlines.mixed_role(where, seated, max(living, size)), full=size)
-        return (outlines.GangOutline(identity, group_outlines.eldest(members), where, (part,), min_member=least),)
+        owner, item = group_outlines.eldest(members), self.described(identity, objects)
+        return (outlines.GangOutline(identity, owner, where, (part,), item, min_member=least),)
+
+    def owner(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject | None:
+        """Return the labels and annotations of the job after which the admission check has named a gang."""
+        prefix, _, name = identity.owner.partition("-")
+        kind = next((kind for kind in operators.registry().unwatched_jobs if kind.lower() == prefix), "")
+        if not kind or (item := objects.get(kind, identity.namespace, name)) is None:
+            return None
+        notes = {key: text for key, text in outlines.annotations(item).items() if key != names.GANG_NAME}
+        return {"metadata": {"labels": outlines.labels(item), "annotations": notes}}
 
     def awaits_devices(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects

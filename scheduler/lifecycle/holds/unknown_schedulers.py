@@ -1,0 +1,56 @@
+"""Keeps devices from pods whose ``schedulerName`` nobody seems to serve, as operators write one with gang scheduling.
+
+Schedulers do not register anywhere, and say nothing about gated pods. So one pod has to try: the others wait while that one
+is neither bound nor refused.
+"""
+
+import math
+
+from scheduler.lifecycle import patience
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import scheduler_signs
+from scheduler.model import names
+from scheduler.model.causes import Cause
+from scheduler.objects import pods
+from scheduler.workloads import holds
+from scheduler.workloads.holds import Verdict
+from scheduler.workloads.observed_gangs import ObservedGang
+
+KNOWN = ("default-scheduler", names.KUBE_SCHEDULER)
+
+AGAIN_S = 10.0
+"""The pod that tries may be of another gang, whose changes do not wake this one."""
+
+
+def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
+    """Hold a gang whose scheduler has never answered, and ignores a pod."""
+    scheduler = workload.members[0].pod.scheduler
+    if not (ignored := ignored_pods(ctx, scheduler)):
+        return None
+    own, holding = {pod.uid for pod in ctx.members(gang.key)}, ctx.holding(gang)
+    probe = min(ignored, key=lambda pod: (pod.uid not in own, pod.created, pod.key))
+    if probe.uid not in own and ctx.seconds_until(probe.created, patience.BEHIND_S) > 0:
+        return None
+    if holding is not None and now < holding.since + patience.BEHIND_S:  # its own pod has only just lost its gate
+        return holds.wait(workload, Cause("MembersUnplaced"), holding.since + patience.BEHIND_S)
+    why = Cause.of("SchedulerUnknown", scheduler=scheduler)
+    return holds.wait(workload, why, now + AGAIN_S, release=True)
+
+
+def ignored_pods(ctx: Context, scheduler: str) -> list[pods.Pod]:
+    """Return the pods that wait for a scheduler which has not bound or refused any; none for every other scheduler.
+
+    A scheduler may be silent for good reasons about a pod with volumes or a PodGroup.
+    """
+    if scheduler in KNOWN or ctx.signs.working_since(scheduler, -math.inf) < math.inf:
+        return []
+    ignored = []
+    for pod in ctx.stored("pods").values():
+        if pod.scheduler != scheduler:
+            continue
+        if pod.node or scheduler_signs.is_refused(pod):
+            return []
+        if not (pod.gates or pod.gone or pod.deleting or pod.volumes or pod.group):
+            ignored.append(pod)
+    return ignored

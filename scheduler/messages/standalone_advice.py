@@ -1,0 +1,36 @@
+"""Finds pods that seem to belong together and are no gang, because Muster does not read their owner."""
+
+from scheduler.cluster import world
+from scheduler.model import names
+from scheduler.node_rules import inter_pod_affinity
+from scheduler.objects import pods
+from scheduler.workloads import identities, observed_gangs, operators, well_known
+
+
+def no_gang(known: world.World, workload: observed_gangs.ObservedGang) -> str:
+    """Say that a standalone pod starts without its peers, and what makes them a gang; "" for a pod without peers."""
+    if workload.identity.kind != identities.STANDALONE or not workload.members:
+        return ""
+    pod = workload.members[0].pod
+    if pod.has_required_affinity and inter_pod_affinity.beside(pod, pod, known):
+        peers = "the pods that its podAffinity selects"
+    elif _has_siblings(known, pod):
+        peers = f"the other pods of {pod.owner.kind} {pod.owner.name}"
+    else:
+        return ""
+    remedy = f"write the annotations {names.GANG_NAME} and {names.GANG_SIZE} on all of them"
+    if unread := [each.watches[0] for each in operators.owning(pod) if not each.is_readable(known.gangs.objects)]:
+        remedy = f"let Muster list and watch {unread[0].plural}.{unread[0].group}, or {remedy}"
+    return (
+        f"this pod and {peers} are no gang, so some may hold GPUs while others wait; to start them together, {remedy}"
+    )
+
+
+def _has_siblings(known: world.World, pod: pods.Pod) -> bool:
+    """Return whether a custom resource controls a pod, and others that ask for the same claims or extended resources."""
+    if "." not in pod.owner.api_version or pod.owner.kind in well_known.SERVICES or identities.is_cleanup(pod):
+        return False
+    asked = [ref.template for ref in pod.claims], pod.extended
+    others = (each for each in known.indexed.in_namespace(pod.namespace) if each.owner.uid == pod.owner.uid)
+    living = (each for each in others if each.uid != pod.uid and not (each.gone or each.deleting))
+    return any(([ref.template for ref in each.claims], each.extended) == asked for each in living)
