@@ -190,6 +190,8 @@ class Catalog:
         The counters that devices of other drivers share.
     pod_requests : dict
         What `pod_requests` derived from claims, by their content.
+    plugin_slices : frozenset of str
+        The extended resources that count partitions or time slices on some node.
     """
 
     shapes: tuple[Shape, ...]
@@ -206,6 +208,7 @@ class Catalog:
     groups: dict[str, dict[str, tuple[frozenset[str], ...]]] = field(default_factory=dict)
     doubles: Mapping[tuple[str, str, str], list[str]] = field(default_factory=dict)
     layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
+    plugin_slices: frozenset[str] = field(default=frozenset(), kw_only=True)
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
@@ -301,6 +304,9 @@ def of(
         shapes=shapes,
         machines=tuple(map(tuple, grouped.values())),
         plugged=tuple(sorted(plugged)),
+        plugin_slices=frozenset(
+            name for node in machines for name, _ in node.plugin_devices if name != node.gpu_resource
+        ),
         drivers=drivers,
         foreign=(*_foreign(slices), *_remote(slices, labels or {})),
         nodes=tuple(machine.topology.name for machine in machines),

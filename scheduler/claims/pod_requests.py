@@ -8,11 +8,18 @@ from typing import Protocol
 
 import msgspec
 
-from scheduler.claims import claim_drivers, constraints, device_catalog, gpu_layouts, needs, passthrough_requests
+from scheduler.claims import (
+    claim_drivers,
+    constraints,
+    device_catalog,
+    gpu_layouts,
+    needs,
+    passthrough_requests,
+    plugin_requests,
+)
 from scheduler.claims.needs import RequestError
 from scheduler.model import devices, levels, names, node_admission, requests
 from scheduler.model.claims import Partition
-from scheduler.model.resource_slices import extended_resources
 from scheduler.objects import device_classes, extended_claims, node_selection, pods
 from scheduler.objects.claims import Claim, Request, Spec, read_spec
 
@@ -112,18 +119,23 @@ def _device_requests(
     planned, left = claim_drivers.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
     limits = claim_drivers.limits(left, classes, catalog)
-    plugged, counted = _of_resources(extended, classes, catalog)
+    of_plugins = tuple(
+        each for each in extended if each[1] and plugin_requests.is_left_to_plugin(each[0], classes, catalog)
+    )
+    by_class, counted = _of_resources(tuple(each for each in extended if each not in of_plugins), classes, catalog)
     merged: list[requests.PodRequest] = []
     for wanted in choices(planned, classes, catalog):
         try:
             rules = constraints.of(planned, wanted, catalog)
             together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
-            layouts = gpu_layouts.of(planned, [*together, *plugged], catalog)
+            layouts = gpu_layouts.of(planned, [*together, *by_class], catalog)
             merged += [_laid_out(where, together, rules, layout) for layout in layouts]
-            merged += [] if layouts else [_merged(where, [*together, *plugged], rules)]
+            merged += [] if layouts else [_merged(where, [*together, *by_class], rules)]
         except RequestError:
             if not merged:
                 raise
+    if of_plugins:
+        merged = _with_plugin_devices(where, merged[0], of_plugins, catalog)
     return tuple(
         replace(
             way,
@@ -134,6 +146,23 @@ def _device_requests(
         )
         for way in dict.fromkeys(merged)
     )
+
+
+def _with_plugin_devices(
+    where: str, claimed: requests.PodRequest, amounts: Amounts, catalog: device_catalog.Catalog
+) -> list[requests.PodRequest]:
+    """Return the ways to give a pod the accelerators of device plugins.
+
+    Raises
+    ------
+    RequestError
+    """
+    if claimed.gpus:
+        raise RequestError(
+            f"{where}: resources.requests {amounts[0][0]}",
+            "GPUs of a device plugin beside claims can't be planned by Muster: ask for all of them by claims",
+        )
+    return list(plugin_requests.added(claimed, amounts, catalog)) or [plugin_requests.unserved(claimed, amounts)]
 
 
 def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
@@ -228,7 +257,7 @@ def _beside(parts: Sequence[needs.Need]) -> str:
 def _of_resources(
     extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[list[needs.Need], list[tuple[str, int]]]:
-    """Return what extended resources need: devices of a class or of a device plugin, and what nodes have a number of.
+    """Return what extended resources need: devices of a class, and what nodes have a number of.
 
     Raises
     ------
@@ -237,15 +266,11 @@ def _of_resources(
     devices_of: list[needs.Need] = []
     counted: list[tuple[str, int]] = []
     for resource, count in extended:
-        own, plugged = device_classes.of_resource(classes.values(), resource), catalog.plugged
+        own = device_classes.of_resource(classes.values(), resource)
         if not count:
             continue
         if own is not None:
             devices_of.append(needs.of_exact("", Request(resource, own.name, count=count), classes, catalog))
-        elif resource == extended_resources.GPU_RESOURCE and plugged:
-            whole = devices.WHOLE_GPU_MILLI
-            wanted = device_catalog.DeviceFilter(())
-            devices_of.append(needs.Need("", resource, "gpu", count, plugged, "", whole, (), wanted))
         else:
             counted.append((resource, count))
     return devices_of, counted

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from scheduler.claims import claim_drivers
 from scheduler.cluster import fleet
-from scheduler.model.resource_slices import extended_resources
+from scheduler.model import plugin_resources
 from scheduler.objects import claims, device_classes
 
 Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
@@ -22,7 +22,7 @@ def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
     """Return the class of the claim that an extended resource becomes although no option lists it; "" for none.
 
     No device plugin can offer the implicit name of a class. So a claim means the same while the class is still to come,
-    whichever driver it will be for. The names of NVIDIA's plugin need the option: its nodes may be scaled to zero.
+    whichever driver it will be for. The names of device plugins need the option: their nodes may be scaled to zero.
     """
 
     def is_planned(name: str) -> bool | None:
@@ -32,7 +32,7 @@ def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
     if name := device_classes.implied(resource):
         return "" if is_planned(name) is False else name
     own = device_classes.of_resource(classes.values(), resource)
-    if own is None or extended_resources.of_gpus(resource) or not is_planned(own.name):
+    if own is None or plugin_resources.is_accelerator(resource) or not is_planned(own.name):
         return ""
     return "" if live.anywhere(resource) else own.name
 

@@ -14,13 +14,13 @@ import structlog
 
 from scheduler.claims import device_catalog
 from scheduler.claims.selectors import cel, cel_device
-from scheduler.cluster import node_domains, ownership_rules
+from scheduler.cluster import node_domains, ownership_rules, plugin_nodes
 from scheduler.model import claims, fabrics, levels, names, node_admission, requests
 from scheduler.model.devices import whole_name
 from scheduler.model.nodes import NodeTopology
 from scheduler.model.resource_slices import node_slices, nvidia_reader
 from scheduler.objects import device_classes, nodes, resource_slices, taint_rules, volumes
-from scheduler.objects.node_devices import NodeDevices, on_node, plugged
+from scheduler.objects.node_devices import NodeDevices, on_node
 from scheduler.placement import engine, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies, trees
@@ -80,6 +80,9 @@ _OWN_TAINTS = {
     PLUGGED: "a device plugin gives them out too",
 }
 """The taints that Muster adds itself, which no pod can tolerate, with what users read of each."""
+
+UNALLOCATABLE = "not allocatable by the device plugin"
+"""Why GPUs are kept from pods that a kubelet counts in its capacity and not as allocatable: unhealthy, or the plugin is down."""
 
 FLAWED = "its devices are not published whole"
 """Start of why a node is closed whose slices can't be read: it counts with the devices that it had before."""
@@ -204,6 +207,7 @@ class Fleet:
         GPUs and partitions that claims have, of the drivers whose devices are planned.
     passed : Counter of node
         GPUs that claims have for virtual machines.
+    plugins : PluginNodes
     """
 
     options: Options = field(default_factory=Options)
@@ -237,6 +241,7 @@ class Fleet:
     renamed: dict[str, dict[tuple[str, str], str]] = field(default_factory=dict)
     in_use: Counter[tuple[str, str]] = field(default_factory=Counter)
     passed: Counter[str] = field(default_factory=Counter)
+    plugins: plugin_nodes.PluginNodes = field(default_factory=plugin_nodes.PluginNodes, init=False)
     _unowned: dict[str, tuple[str, ...]] = field(default_factory=dict, init=False)
     _candidates: dict[tuple[str, ...], ownership_rules.Candidates] = field(default_factory=dict, init=False)
     _unchecked: set[str] = field(default_factory=set, init=False)  # nodes whose entry in `_unowned` may be outdated
@@ -276,6 +281,7 @@ class Fleet:
             case nodes.Node(name=name):
                 self._nodes.pop(name, None)
                 self._whole.pop(name, None)
+                self.plugins.forget(name)
                 self.renamed.pop(name, None)
                 self.dirty.add(name)
             case resource_slices.ResourceSlice(name=name, node=owner):
@@ -315,6 +321,7 @@ class Fleet:
         closed = self._closed()
         barred = {(name, gpu): taint for name, device, taint in tainted for gpu in self._gpus(name, device)}
         reasons = dict(self._partly_closed()) | {gpu: _in_words(taint) for gpu, taint in barred.items()}
+        reasons |= self._unallocatable()
         gaps = {name: gap for name, gap in self._gaps.items() if not self._nodes[name].away}
         gpus_at = tuple((name, reason) for (name, _), reason in reasons.items() if name not in closed)
         return Compiled(
@@ -396,9 +403,11 @@ class Fleet:
             self.in_use[key] += step
             if not self.in_use[key]:
                 del self.in_use[key]
+        beside_plugin = [node for node, _ in gpus if node in self._nodes and plugin_nodes.advertised(self._nodes[node])]
+        self.dirty.update(beside_plugin)
         passed = Counter(row.pool for row in rows if nvidia_reader.is_passthrough(row.driver, row.device))
         self.passed = self.passed + passed if step > 0 else self.passed - passed
-        return bool(passed) or any(
+        return bool(passed or beside_plugin) or any(
             node in self._machines and self._machines[node].driver not in ("", driver) for node, driver in gpus
         )
 
@@ -477,7 +486,7 @@ class Fleet:
             (part.node, part.pool, part.content, part.reach, part.taints, part.counters) for part in self._others()
         )
         self._published = (
-            frozenset(machine.contents or machine.topology.gpus for machine in machines),
+            frozenset(machine.contents or (machine.topology.gpus, machine.plugin_devices) for machine in machines),
             frozenset((*published, tuple(reached), frozenset(unowned), *(each.topology.name for each in machines))),
         )
         if self._published != (kinds, places):
@@ -580,8 +589,12 @@ class Fleet:
                 raise
             self._gaps[node.name] = str(error)
             return on_node(last, node, self._labels, opened)
-        best = max(pools, key=lambda pool: len(pool.topology.gpus), default=plugged(node))
-        if last is not None and not best.driver and not best.topology.gpus:
+        best = max(pools, key=lambda pool: len(pool.topology.gpus), default=NodeDevices(NodeTopology(node.name, "cpu")))
+        claimed = any((node.name, driver) in self.in_use for driver in self.options.drivers)
+        if self._is_plugin_node(node, bool(best.topology.gpus), claimed):
+            return on_node(self.plugins.devices(node, claimed or bool(best.topology.gpus)), node, self._labels, opened)
+        self.plugins.forget(node.name)
+        if last is not None and not best.driver:
             self._gaps[node.name] = None
             return on_node(last, node, self._labels, opened)
         if best.driver:
@@ -590,6 +603,32 @@ class Fleet:
             in_use = (device for _, device in self.allocated(node.name))
             best = self._whole[node.name] = best if last is None else _with_lost(last, best, in_use)
         return on_node(best, node, self._labels, opened)
+
+    def _is_plugin_node(self, node: nodes.Node, published: bool, claimed: bool) -> bool:
+        """Return whether the GPUs of a node count as a device plugin's. Whoever has gangs running there keeps the node.
+
+        Parameters
+        ----------
+        published, claimed : bool
+            Whether a DRA driver publishes GPUs there, and whether claims have some.
+        """
+        if self.plugins.has_own_pods(node) and self.plugins.is_known(node):
+            return True
+        if published or (claimed and node.name in self._whole):
+            return False
+        if plugin_nodes.advertised(node):
+            self._whole.pop(node.name, None)
+            return True
+        return node.name not in self._whole and self.plugins.is_known(node)
+
+    def _unallocatable(self) -> dict[tuple[str, int], str]:
+        """Return an entry for each GPU of a device plugin that no new pod can get; the numbers only count them."""
+        missing = ((each, dict(each.unallocatable)) for each in self._machines.values() if each.unallocatable)
+        return {
+            (machine.topology.name, number): UNALLOCATABLE
+            for machine, counts in missing
+            for number in range(counts.get(machine.gpu_resource, 0))
+        }
 
     def _note_renamed(self, name: str, last: NodeDevices, current: NodeDevices) -> None:
         """Keep which GPUs the claims on a node have, as far as their names do not say so any more."""

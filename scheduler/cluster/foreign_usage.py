@@ -16,11 +16,11 @@ import structlog
 
 from scheduler.cluster import fleet
 from scheduler.gang import events, foreign_pods
-from scheduler.model import node_admission, nodes
+from scheduler.model import node_admission, nodes, plugin_resources
 from scheduler.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
 from scheduler.model.devices import PARTITION_MARK, WHOLE_GPU_MILLI, Gpu, whole_name
 from scheduler.model.machine_models import gpu_models
-from scheduler.model.resource_slices import extended_resources, nvidia_reader
+from scheduler.model.resource_slices import nvidia_reader
 from scheduler.objects import claims, node_devices, pods
 from scheduler.snapshot import snapshots
 
@@ -86,11 +86,13 @@ class ForeignUsage:
             yield from self._gone(name)
             return
         use = _use(pod)
+        if pod.extended and live is not None and (host := live.machine(node)) is not None and host.plugin_devices:
+            use = with_plugin_devices(use, host, pod.plugin_devices)
         machine = live.machine(pod.node) if live is not None and pod.node and is_plugged(pod, live) else None
         if machine is not None and machine.driver and machine.topology.gpus:
             log.warning("GPUs are given out by a device plugin beside the driver", node=pod.node, pod=pod.key)
             use = replace(use, mask=(1 << len(machine.topology.gpus)) - 1, milli=WHOLE_GPU_MILLI)
-        yields = pod.priority if pod.node and not use.mask and not pod.claims else None
+        yields = pod.priority if pod.node and not (use.mask or use.accelerators or pod.claims) else None
         waits, member_of = None if pod.node else pod.priority, "" if yields is None else gang
         yield from self._there(name, node, use, waits=waits, yields=yields, member_of=member_of)
         if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
@@ -257,9 +259,16 @@ class ForeignUsage:
             yield from self._there(holder, machine.name, use)
 
     def taints(self, tainted: Iterable[tuple[str, str]], live: fleet.Fleet) -> Iterator[events.Event]:
-        """Yield what changed about devices (node, name) that no pod holds and only pods that tolerate their taints may have."""
+        """Yield what changed about devices (node, name) that no pod holds and only pods that tolerate their taints may have.
+
+        What a device plugin can't allocate is held in the same way, for no pod to have.
+        """
         names = {f"taint/{node}/{name}": (node, name) for node, name in tainted}
-        yield from self._all_gone("taint", names)
+        unallocatable = {f"taint/{each.topology.name}": each for each in live.machines() if each.unallocatable}
+        yield from self._all_gone("taint", names.keys() | unallocatable.keys())
+        for holder, host in unallocatable.items():
+            use = with_plugin_devices(snapshots.Grant(0, pods=0), host, host.unallocatable)
+            yield from self._there(holder, host.topology.name, use)
         closing: dict[str, dict[str, tuple[int, int]]] = {}
         for holder, (node, name) in names.items():
             machine = live.machine(node)
@@ -328,6 +337,17 @@ def _grant(cpu_milli: int, memory_mib: int, others: tuple[tuple[str, int], ...])
     return snapshots.Grant(0, cpu_milli=cpu_milli, memory_mib=memory_mib, resources=counted)
 
 
+def with_plugin_devices(
+    use: snapshots.Grant, machine: node_devices.NodeDevices, amounts: plugin_resources.Amounts
+) -> snapshots.Grant:
+    """Return a grant that has some extended resources as devices of a plugin's node; its mask only counts the GPUs."""
+    own = {name: count for name, count in amounts if name in dict(machine.plugin_devices)}
+    others = tuple(each for each in use.resources if each[0] not in own)
+    gpus = min(own.pop(machine.gpu_resource, 0), len(machine.topology.gpus))
+    milli = WHOLE_GPU_MILLI if gpus else 0
+    return replace(use, mask=(1 << gpus) - 1, milli=milli, accelerators=tuple(sorted(own.items())), resources=others)
+
+
 def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[str, ...]:
     """Return the names under which some pods and claims are reported while they are of no gang with a plan."""
     allocated = {f"claim/{claim.uid}/{row.pool}" for claim in own for row in claim.rows or ()}
@@ -378,8 +398,7 @@ def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:
         return False
     node = live.node(pod.node)
     known = dict(node.extended) if node is not None else {}
-    given = (name for name, count in pod.extended if count and name in known and name not in pod.claimed)
-    return any(map(extended_resources.of_gpus, given))
+    return any(name in known for name, _ in pod.plugin_devices)
 
 
 def by_pool(rows: Iterable[Allocation]) -> dict[str, list[Allocation]]:

@@ -5,11 +5,10 @@ import operator
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from scheduler.claims import claim_drivers, needs, passthrough_requests
+from scheduler.claims import claim_drivers, needs, passthrough_requests, plugin_requests
 from scheduler.cluster import claimed_resources, ownership_rules, world
 from scheduler.model import names
 from scheduler.model.claims import DRIVER
-from scheduler.model.resource_slices import extended_resources
 from scheduler.objects import claims, device_classes, node_selection, pods
 from scheduler.workloads import operators
 
@@ -50,6 +49,27 @@ OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for na
 
 def foreign(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod is not Muster's to place."""
+    on_plugin = asks_plugin(pod, known) and (is_given(pod, known) or pod.released or pod.uid in known.planned)
+    return not on_plugin and has_foreign_claims(pod, known)
+
+
+def asks_plugin(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod asks a device plugin for accelerators, and no other scheduler places its gang."""
+    if not pod.plugin_devices or pod.scheduler in OTHER_SCHEDULERS:
+        return False
+    if pod.place:
+        return True
+    classes, catalog = known.device_classes(), known.live.catalog()
+    return any(plugin_requests.is_left_to_plugin(name, classes, catalog) for name, _ in pod.plugin_devices)
+
+
+def is_gated_for_plugin(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether Muster chooses the node of such a pod, or has done so. Without the gate it can't be pinned."""
+    return (names.GATE in pod.gates or pod.released or pod.uid in known.planned) and asks_plugin(pod, known)
+
+
+def has_foreign_claims(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether Muster allocates no claim of a pod."""
     return wants_other_devices(pod, known) or not (is_given(pod, known) or _is_adopted(pod, known))
 
 
@@ -154,7 +174,7 @@ def _served(pod: pods.Pod, resource: str, known: world.World) -> bool:
 
 def _missed(pod: pods.Pod, resource: str, known: world.World) -> device_classes.DeviceClass | None:
     """Return the class of the claim that the webhook would have made of an extended resource; None where it makes none."""
-    if not known.managed(pod.namespace):
+    if not known.managed(pod.namespace) or known.keeps_resource(pod.namespace, resource):
         return None
     device_class: device_classes.DeviceClass | None = known.store["classes"].get(
         ("", known.options.claimed.get(resource, ""))
@@ -276,11 +296,6 @@ def check_claims(pod: pods.Pod, known: world.World) -> None:
             f"pod {pod.key}: resources.requests {resource}",
             f"stands for DeviceClass {own.name}, and Muster plans claims: name a ResourceClaimTemplate with a request of "
             f"class {own.name} in spec.resourceClaims instead, or {remedy}",
-        )
-    if pod.claims and not pod.node and dict(pod.extended).get(extended_resources.GPU_RESOURCE):
-        raise needs.RequestError(
-            f"pod {pod.key}: resources.requests {extended_resources.GPU_RESOURCE}",
-            "GPUs of a device plugin beside claims can't be planned by Muster: ask for all of them by claims",
         )
 
 

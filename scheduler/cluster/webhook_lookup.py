@@ -5,9 +5,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from scheduler.claims import plugin_requests
 from scheduler.cluster import claimed_resources, ownership, world
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names
+from scheduler.model import names, plugin_resources
 from scheduler.objects import claims, device_classes, pods
 from scheduler.workloads import identities, operators, outlines
 
@@ -19,7 +20,7 @@ IDS = uuid.UUID("6f0d3c9e-6f2b-5d0e-9d5a-0f1f6f5f9a11")
 
 @dataclass(frozen=True, slots=True)
 class _Claimed:
-    """The extended resources that become claims: they can't be listed, since a class may be still to come."""
+    """The extended resources that Muster plans: they can't be listed, since a class may be still to come."""
 
     holds: Callable[[str], bool]
 
@@ -54,7 +55,23 @@ class WebhookLookup:
             return ""
         return device_classes.implied(resource) if known is None else ownership.class_of(resource, known)
 
-    def _becomes_claim(self, resource: str) -> bool:
+    def keeps_resource(self, namespace: str, resource: str) -> bool:
+        """Return whether a resource stays on the pods of a namespace although `classes` lists it."""
+        known = self.known()
+        return known is not None and known.keeps_resource(namespace, resource)
+
+    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+        """Return whether Muster chooses the node of a pod that keeps an extended resource."""
+        known = self.known()
+        if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator(resource):
+            return False
+        return known is None or plugin_requests.is_left_to_plugin(
+            resource, known.device_classes(), known.live.catalog()
+        )
+
+    def _is_planned(self, resource: str) -> bool:
+        if plugin_resources.is_accelerator(resource):
+            return True
         return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
@@ -87,7 +104,7 @@ class WebhookLookup:
         # PodGroups of Kubernetes wait by themselves.
         if known is None or read.scheduler in ownership.OTHER_SCHEDULERS or read.group:
             return False
-        objects, claimed = known.gangs.objects, _Claimed(self._becomes_claim)
+        objects, claimed = known.gangs.objects, _Claimed(self._is_planned)
         identity = identities.gang_of(read, objects)
         return identity is not None and operators.of(identity).awaits_devices(identity, read, claimed, objects)
 

@@ -22,7 +22,7 @@ from scheduler.cluster import (
 from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names, node_admission
+from scheduler.model import names, node_admission, plugin_resources
 from scheduler.objects import (
     claims,
     device_classes,
@@ -395,23 +395,31 @@ class World:
             self._repel(change)
         if not (change.before and change.after) or subscriptions.placement(first) != subscriptions.placement(last):
             self._mark_following(*filter(None, (change.before, change.after)))
-        if first.claims or last.claims:
+        if first.extended or last.extended:
+            self._refresh_nodes(self.live.plugins.change_pod(change.before, change.after))
+        if first.has_devices or last.has_devices:
             self.unsettle(change.key[0], (ref.claim for pod in moved.values() for ref in pod.claims))
             self._stall(change)
-        if last.claims:
+        if last.has_devices:
             self.look_for(last.nodes)
+
+    def _refresh_nodes(self, changed: Iterable[str]) -> None:
+        for node in changed:
+            self.live.dirty.add(node)
+            self.fleet_changed = True
+            self.wake.set()
 
     def _repel(self, change: mirror.Change) -> None:
         """Keep which pods keep others off."""
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
-        spread = after.soft_spreads if after is not None and after.claims else ()
+        spread = after.soft_spreads if after is not None and after.has_devices else ()
         self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
         for term in new:  # the gangs that it selects do not follow it yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
                 gang = self.gang_of(pod)
-                if gang is not None and (pod.claims or gang.key in self.gangs.subscriptions):
+                if gang is not None and (pod.has_devices or gang.key in self.gangs.subscriptions):
                     self.gangs.subscriptions.add_terms(gang.key, (term,))
 
     def _mark_following(self, *moved: pods.Pod) -> None:
@@ -487,6 +495,7 @@ class World:
 
     def replanned(self, uid: str) -> None:
         """Take note that `planned` has another node for a pod, or none any more."""
+        self._refresh_nodes(self.live.plugins.change_plan(uid, self.planned.get(uid, "")))
         if (pod := self.pod_of(uid)) is not None:
             self._place_volumes(self.by_uid[uid], pod)
             if not self.node_of(pod):  # the plan was never written, so no change of the pod tells of its end
@@ -615,10 +624,19 @@ class World:
             pod_defaults.of(self.limit_ranges(namespace), runtimes),
             priorities=priorities,
             adds_tolerations=self.adds_tolerations,
-            claim_class=self._claim_class if self.managed(namespace) else pod_defaults.unclaimed,
+            claim_class=functools.partial(self._claim_class, namespace)
+            if self.managed(namespace)
+            else pod_defaults.unclaimed,
         )
 
-    def _claim_class(self, resource: str, node: str) -> str:
+    def keeps_resource(self, namespace: str, resource: str) -> bool:
+        """Return whether the pods of a namespace ask device plugins for a resource, even if it becomes a claim elsewhere."""
+        labels: Mapping[str, str] = self.store["namespaces"].get(("", namespace)) or {}
+        return labels.get(names.DEVICE_PLUGIN) == "true" and plugin_resources.is_accelerator(resource)
+
+    def _claim_class(self, namespace: str, resource: str, node: str) -> str:
+        if self.keeps_resource(namespace, resource):
+            return ""
         return claimed_resources.class_of(resource, node, self.store["classes"], self.live)
 
     def limit_ranges(self, namespace: str) -> list[JsonObject]:

@@ -30,7 +30,7 @@ from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
-from scheduler.snapshot import bulk, snapshots, topologies
+from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
 
 RETRY_S = 1.0
 """Rest of a gang whose binding failed, doubled with each failure up to `RETRY_MAX_S`, as kube-scheduler's back-off."""
@@ -372,8 +372,10 @@ class Machine(machine_state.MachineState):
             number = waiting.number
         elif not number:
             number = self._number(event.queued_us)
+        grants = self._on_free_gpus(grants)
         placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
-        taken = self._hold_first(grants, self._nodes(grants) if event.crowded else ())
+        first = [grant for grant in grants if event.crowded or plugin_gpus.are_on_plugin_node(self.snapshot, grant)]
+        taken = self._hold_first(grants, self._nodes(first))
         if taken:
             self._out.append(effects.Conflict(gang, taken, self._because))
             return counted
@@ -392,10 +394,11 @@ class Machine(machine_state.MachineState):
         gang, grants, before = event.gang, event.grants, self.held[event.gang.name]
         if (gang, grants) == (before.gang, before.placement.grants):
             return False
-        placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
         nodes = self._nodes((*before.placement.grants, *grants))
         self.forget_holding(gang.name)
         bulk.release_all(self.snapshot, before.placement.grants)
+        grants = self._on_free_gpus(grants)
+        placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
         taken = self._hold_first(grants, nodes)  # a taint has taken what the holders of a returned pod have left
         if taken:
             self._out.append(effects.Conflict(gang, taken, self._because))
@@ -403,6 +406,11 @@ class Machine(machine_state.MachineState):
             self.keep(replace(before, gang=gang, placement=placement, crippled=event.crippled), event.confirmed)
         self.settle(before.placement.grants)
         return True
+
+    def _on_free_gpus(self, grants: Sequence[snapshots.Grant]) -> tuple[snapshots.Grant, ...]:
+        """Return the grants of running pods with those GPUs of device plugins that no other gang holds."""
+        nodes = self.snapshot.topology.nodes
+        return plugin_gpus.all_on_free(self.snapshot, grants, lambda row: self.foreign.gpus_on(nodes[row].name))
 
     def _hold_first(self, grants: Sequence[snapshots.Grant], nodes: Sequence[str]) -> str:
         """Take all grants or none, before the foreign holders of some nodes take theirs; say what is not free."""

@@ -4,13 +4,15 @@ They do not ask: they hold. Where the cluster says that two hold the same, the f
 what is left, until it is free.
 """
 
+import functools
 import math
+import operator
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.model import devices, gangs, node_admission
-from scheduler.snapshot import bulk, snapshots
+from scheduler.snapshot import bulk, plugin_gpus, snapshots
 
 DETACHING = "detaching"
 """Kind of the holders that are volumes which no pod of their node uses any more."""
@@ -247,7 +249,8 @@ class ForeignPods:
             staying = [holder for holder in self._in_turn(node) if holder not in gone]
             bulk.release_all(free, list(self._all_taken(staying)))
             for holder in staying:
-                _take(free, replace(self._by_holder[holder].wanted, node=free.topology.row[node]))
+                wanted = replace(self._by_holder[holder].wanted, node=free.topology.row[node])
+                _take(free, plugin_gpus.on_free(free, wanted))
         return free
 
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
@@ -277,6 +280,10 @@ class ForeignPods:
         if (row := self._rows.get(pod.node, pod.taken.node)) != pod.taken.node:
             pod = self._by_holder[holder] = replace(pod, taken=replace(pod.taken, node=row))
         return pod.taken
+
+    def gpus_on(self, node: str) -> int:
+        """Return the mask of the GPUs that the holders on a node have."""
+        return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(self._by_node.get(node, ()))), 0)
 
     def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
         return filter(None, map(self.taken, holders))
@@ -348,7 +355,7 @@ class ForeignPods:
         row = snapshot.topology.row.get(pod.node)
         if row is None:
             return
-        wanted = _on_row(pod.wanted, row)
+        wanted = plugin_gpus.on_free(snapshot, _on_row(pod.wanted, row))
         taken = _take(snapshot, wanted)
         self._by_holder[holder] = pod.having(taken, pod.yields)
         if taken is not wanted and taken != wanted:

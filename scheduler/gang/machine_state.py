@@ -42,7 +42,7 @@ from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import bulk, snapshots
+from scheduler.snapshot import bulk, plugin_gpus, snapshots
 
 KNOWN = 1000
 """Kinds of gangs of which the best bandwidth is kept."""
@@ -384,7 +384,7 @@ class MachineState:
         """Take devices for a gang, from the taints that it tolerates and the pods that yield to it or end now too."""
         contested = self.foreign.waiting or self.foreign.ending or gang.name == self.preemptor
         tolerates = self.foreign.profiles or tolerated_by_all(gang)
-        nodes = self._nodes(grants) if contested or tolerates else ()
+        nodes = self._nodes(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()
         for node in nodes:
             self.foreign.leave(self.snapshot, node)
         down = (

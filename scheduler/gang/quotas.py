@@ -5,10 +5,10 @@ A gang counts with the pods that hold devices. It may start when its minimum is 
 
 import bisect
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.gang import queue_config
-from scheduler.model import devices, gangs, reasons, requests
+from scheduler.model import devices, gangs, plugin_resources, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement.feasibility import refusals
@@ -28,6 +28,10 @@ def _milli(role: gangs.Role) -> int:
 
 
 def _of(count: int, pod: requests.PodRequest) -> int:
+    if pod.accelerators:
+        slices = plugin_resources.accelerators(pod.accelerators)
+        gpus = sum(number * plugin_resources.part_of_gpu(resource) for resource, number in slices)
+        return int(count * WHOLE * gpus) + _of(count, replace(pod, accelerators=()))
     if not pod.mig:
         return count * pod.total_gpu_milli
     return int(count * pod.gpus * WHOLE * gpu_models.part_of_gpu(pod.mig))

@@ -16,10 +16,10 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
     """
     if identity.kind != identities.ANNOTATED or workload.owner.kind not in operators.registry().unwatched_jobs:
         return ""
-    if any(pod.claims and not (pod.gone or pod.deleting) for pod in known.gangs.members(identity.key)):
+    if any(pod.has_devices and not (pod.gone or pod.deleting) for pod in known.gangs.members(identity.key)):
         return ""
     own = (pod for pod in known.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
-    living = (pod for pod in own if pod.claims and not (pod.gone or pod.deleting))
+    living = (pod for pod in own if pod.has_devices and not (pod.gone or pod.deleting))
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
     if len(names) <= (1 if identities.late_pod_set(workload.owner.kind) else 0):
         return ""

@@ -184,7 +184,7 @@ def _gang(
     outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
     # Kueue copies only the specs of plain pods.
     plain = view.known.gangs.members(identity.key) if identity.kind in PLAIN else ()
-    coming = [pod for pod in plain if pod.claims and not (pod.gone or pod.deleting)]
+    coming = [pod for pod in plain if pod.has_devices and not (pod.gone or pod.deleting)]
     gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.objects)
     templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)

@@ -93,18 +93,25 @@ def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
 
 
 def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Adopt a gang anew if a pod that it had lost with a node is back, and still has its devices."""
+    """Adopt a gang anew if a pod that it had lost with a node is back, or has a plugin's devices outside the plan."""
     _note_nodeless(ctx, gang)
     workload, view, compiled = gang.workload, ctx.view, ctx.compiled
-    if not gang.nodeless or gang.plan is None or not gang.settled or workload.evicted:
+    if gang.plan is None or not gang.settled or workload.evicted or not (outside := gang.nodeless | _strayed(gang)):
         return
     running = (
         None
         if held_devices.hidden(view.known, workload, compiled)
         else running_parts.remaining(view, workload, compiled)
     )
-    if running is not None and any(member.pod.uid in gang.nodeless for member in running.members):
+    if running is not None and any(member.pod.uid in outside for member in running.members):
         yield from adopt(ctx, gang, now)
+
+
+def _strayed(gang: TrackedGang) -> set[str]:
+    """Return the pods, by UID, that kube-scheduler has bound where no plan has them: no claim leads a pod without a pin."""
+    bound = [pod for pod in gang.pods if pod.node and pod.plugin_devices and not (pod.gone or pod.deleting)]
+    planned = {pod.uid: pod.node for pod in gang.planned_pods} if bound else {}
+    return {pod.uid for pod in bound if planned.get(pod.uid) != pod.node and not pod.disrupted}
 
 
 def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

@@ -116,10 +116,14 @@ class Binding:
 
 @dataclass(slots=True)
 class Startup:
-    """Bound pods that have not started: since when some lack their driver (infinite for none), and each its sandbox."""
+    """Bound pods that have not started: since when some lack their driver (infinite for none), and each its sandbox.
+
+    `partial_since` says since when they wait for replacements of pods that did not get their devices from a plugin.
+    """
 
     driverless_since: float = math.inf
     preparing_since: dict[str, float] = field(default_factory=dict)
+    partial_since: float = math.inf
 
 
 @dataclass(slots=True)

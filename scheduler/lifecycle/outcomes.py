@@ -217,4 +217,4 @@ def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Eff
 
 def _count_asking(ctx: Context, gang: TrackedGang) -> int:
     """Return how many pods of a gang have or want devices; one that grows in part is read without the rest."""
-    return sum(bool(pod.claims) and not (pod.gone or pod.deleting) for pod in ctx.members(gang.key))
+    return sum(pod.has_devices and not (pod.gone or pod.deleting) for pod in ctx.members(gang.key))

@@ -65,7 +65,7 @@ class OverduePods:
         if change.kind != "pods":
             return
         pod = change.after
-        if pod is not None and pod.ends and pod.node and pod.claims and not pod.finished:
+        if pod is not None and pod.ends and pod.node and pod.has_devices and not pod.finished:
             self._ending.add(change.key)
         else:
             self._ending.discard(change.key)

@@ -7,7 +7,14 @@ from scheduler.lifecycle import adoptions, gang_phases, holds, node_shortages, p
 from scheduler.lifecycle.actions import AnnotateTerms, Do, Requeue, Step, Task, Ungate, Unplan, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
-from scheduler.lifecycle.phases import driverless_pods, gang_ends, incomplete_gangs, running_gangs, starting_gangs
+from scheduler.lifecycle.phases import (
+    driverless_pods,
+    gang_ends,
+    incomplete_gangs,
+    partial_starts,
+    running_gangs,
+    starting_gangs,
+)
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import pins, plan_members, used_quotas
 from scheduler.workloads import identities, replacements
@@ -60,6 +67,7 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
     for workload in seen:
         yield from stage(ctx, workload, now)
         if (gang := tracked.get(workload.identity.key)) is not None and not workload.evicted:
+            yield from partial_starts.step(ctx, gang, now)
             yield from node_shortages.update_conditions(ctx, gang, now)
             yield from driverless_pods.evict_after_timeout(ctx, gang, ctx.patience.bind_s, now)
     for workload in seen:  # once all stages are up to date

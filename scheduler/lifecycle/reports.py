@@ -52,6 +52,11 @@ class Topic(Enum):
     IMMOVABLE_ON_LOST_NODE = auto()
     DISPLACED = auto()
 
+    # Pods that did not get their devices from a device plugin.
+    DEVICES_TAKEN = auto()
+    KUBELET_REJECTED = auto()
+    NOT_REPLACED = auto()
+
     # Bound pods.
     BOUND = auto()
     NODES_DELETED = auto()

@@ -368,7 +368,7 @@ class TrackedGang:
     def under_way(self) -> bool:
         """Return whether a pod with devices still runs from an earlier start."""
         staying = (member.pod for member in self.workload.members if not (member.pod.gone or member.pod.deleting))
-        return any(pod.claims and pod.uid in self.ran_together for pod in staying)
+        return any(pod.has_devices and pod.uid in self.ran_together for pod in staying)
 
     # What the machine decided.
 

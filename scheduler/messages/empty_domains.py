@@ -138,7 +138,7 @@ def _own_nodes(
 ) -> list[str]:
     """Return the node of each pod of a gang that runs, if a rule counts them all."""
     members = known.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
-    running = (pod for pod in members if pod.claims and not (pod.gone or pod.deleting))
+    running = (pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting))
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
 

@@ -345,7 +345,7 @@ def short(
     bound = any(runs and not waits for runs, waits in zip(run, unbound, strict=True))
     text = f"the gang {'runs, and ' if bound else ''}waits for {what}"
     beside = [
-        runs or (bool(member.pod.node) and not (member.pod.claims or member.pod.deleting))
+        runs or (bool(member.pod.node) and not (member.pod.has_devices or member.pod.deleting))
         for runs, member in zip(run, workload.members, strict=True)
     ]
     if gang.status.growth:

@@ -79,7 +79,7 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
             f"{identity.where} has no use for the gang now, but has not deleted pod {stays[0].name}, "
             "which keeps its devices until somebody does"
         )
-    holders = reasons.counted(sum(bool(pod.claims) for pod in left), "pod still has its", "pods still have their")
+    holders = reasons.counted(sum(pod.has_devices for pod in left), "pod still has its", "pods still have their")
     why = operators.of(identity).stopped_by(identity, ctx.objects)
     why = why or ("it has lost its quota in Kueue" if missing_pods.has_lost_quota(ctx, gang.workload) else "")
     return f"the gang ends: {holders} devices{why and f'; {why}'}"

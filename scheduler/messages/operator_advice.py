@@ -59,9 +59,9 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     usable = admissions.admitted(fleet, executor.nodes).lasting[there]
     nodes = (node for node, is_usable in zip(fleet.nodes[there], usable, strict=True) if is_usable)
     running = [pod for node in nodes for pod in known.indexed.on_node(node.name)]
-    if of_gpus and any(pod.claims and not (pod.finished or _is_idle_driver(known, pod)) for pod in running):
+    if of_gpus and any(pod.has_devices and not (pod.finished or _is_idle_driver(known, pod)) for pod in running):
         return  # that work may end, and leave enough
-    count = sum(_is_idle_driver(known, pod) for pod in running if pod.claims or not of_gpus)
+    count = sum(_is_idle_driver(known, pod) for pod in running if pod.has_devices or not of_gpus)
     if count > of_gpus:
         yield Cause.of("IdleSparkDrivers", domain=refusal.nearest, count=count)
 

@@ -12,7 +12,14 @@ from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.lifecycle.phases import inherited_claims
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.views import scheduler_signs, unbound_pods
-from scheduler.messages import gang_messages, kueue_messages, missing_pod_messages, overdue_messages, step_messages
+from scheduler.messages import (
+    gang_messages,
+    kueue_messages,
+    missing_pod_messages,
+    overdue_messages,
+    plugin_messages,
+    step_messages,
+)
 from scheduler.model import names, reasons
 from scheduler.objects import pods
 
@@ -154,6 +161,9 @@ _WORDS: dict[Topic, Callable[[Context, Report], str]] = {
     Topic.BIND_TIMEOUT: _timeout,
     Topic.QUORUM_TIMEOUT: lambda ctx, r: _unbound(r, _quorum(ctx, r)),
     Topic.STRANDED: _stranded,
+    Topic.DEVICES_TAKEN: lambda ctx, r: plugin_messages.outrun(ctx.known, r.pods),
+    Topic.KUBELET_REJECTED: lambda _, r: plugin_messages.rejected(r.pods),
+    Topic.NOT_REPLACED: lambda _, r: plugin_messages.not_replaced(r.pods),
     Topic.IMMOVABLE: _immovable,
     Topic.IMMOVABLE_ON_LOST_NODE: _immovable,
     Topic.DISPLACED: lambda _, r: (

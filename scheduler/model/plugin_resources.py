@@ -12,6 +12,7 @@ import functools
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from fractions import Fraction
 
 from scheduler.model import devices, levels, names, nodes
 from scheduler.model.machine_models import catalog, gpu_models, gpu_products
@@ -183,5 +184,13 @@ def resource_of(model: str) -> str:
 
 
 def is_plugin_node(node: nodes.NodeTopology) -> bool:
-    """Return whether the kubelet chooses the GPUs of a node: their indices are then only a way to count them."""
-    return bool(node.gpus and resource_of(node.gpus[0].model.name))
+    """Return whether the kubelet chooses the devices of a node: their indices are then only a way to count them."""
+    if node.gpus:
+        return bool(resource_of(node.gpus[0].model.name))
+    return bool(node.accelerators) and is_accelerator(node.accelerators[0].kind)
+
+
+def part_of_gpu(resource: str) -> Fraction:
+    """Return what a slice counts in a quota of GPUs: a MIG partition its part, any other one whole, as in a ResourceQuota."""
+    is_partition = resource.startswith(MIG)
+    return gpu_models.part_of_gpu(resource.removeprefix(MIG).removesuffix(SHARED)) if is_partition else Fraction(1)

@@ -49,11 +49,16 @@ class DeviceOwnership(framework.NodeRule):
 
 
 def manages_any(members: Sequence[pods.Pod], known: world.World) -> bool:
-    """Return whether any pod of a gang asks for devices of Muster; those of a device plugin are its node's business."""
+    """Return whether any pod of a gang asks for devices that Muster plans."""
     for pod in (pod for pod in members if not (pod.node or pod.released)):
         if not (ownership.is_given(pod, known) or ownership.wants_other_devices(pod, known)):
             known.subscribe(pod, subscriptions.DEVICES)  # whether it is adopted changes when a node changes hands
-    return any((pod.claims and not ownership.foreign(pod, known)) or ownership.backed(pod, known) for pod in members)
+    return any(
+        (pod.claims and not ownership.has_foreign_claims(pod, known))
+        or ownership.is_gated_for_plugin(pod, known)
+        or ownership.backed(pod, known)
+        for pod in members
+    )
 
 
 def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:

@@ -23,7 +23,7 @@ NAMED = 3
 
 def _holder(pod: pods.Pod) -> object:
     """Return the placement of a pod that may hold a volume, or devices that a gang needs together with one."""
-    return subscriptions.placement(pod) if pod.mounts or pod.claims else None
+    return subscriptions.placement(pod) if pod.mounts or pod.has_devices else None
 
 
 class VolumeBinding(framework.NodeRule):

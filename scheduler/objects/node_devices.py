@@ -1,15 +1,18 @@
 """A node with its devices as published."""
 
+import functools
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import claims, devices, levels, node_admission
-from scheduler.model.nodes import NodeTopology
-from scheduler.model.resource_slices import extended_resources
+from scheduler.model import claims, devices, levels, names, node_admission, plugin_resources
+from scheduler.model.machine_models import catalog
+from scheduler.model.nodes import MAX_GPUS, NodeTopology
 from scheduler.objects import nodes, resource_slices
 
-EXTENDED = f"{extended_resources.GPU_RESOURCE}:"
-"""Before the product of GPUs that are an extended resource, so that no claim is planned on them."""
+Amounts = plugin_resources.Amounts
+
+MAX_SLICES = 1024
+"""Of one resource on one node; a kubelet runs fewer pods."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +32,8 @@ class NodeDevices:
         Those that keep pods off, without that of ownership.
     stand_ins : bool
         Whether its last GPUs or NICs only stand for lost ones that claims have.
+    plugin_devices, unallocatable : tuple of (str, int)
+        What it has of device plugins by resource, and how much of that no new pod can get.
     """
 
     topology: NodeTopology
@@ -37,6 +42,13 @@ class NodeDevices:
     identities: Mapping[tuple[str, str], str] = field(default_factory=dict)
     taints: tuple[tuple[str, resource_slices.DeviceTaint], ...] = ()
     stand_ins: bool = False
+    plugin_devices: Amounts = field(default=(), kw_only=True)
+    unallocatable: Amounts = field(default=(), kw_only=True)
+
+    @property
+    def gpu_resource(self) -> str:
+        """Return the extended resource that counts its GPUs; "" unless they are those of a device plugin."""
+        return plugin_resources.resource_of(self.topology.gpus[0].model.name) if self.topology.gpus else ""
 
     def devices(self) -> dict[str, claims.Device]:
         """Return every device that can be allocated by each of its names; none where GPUs are an extended resource."""
@@ -57,15 +69,39 @@ class NodeDevices:
         return claims.held(self.topology, rows)
 
 
-def plugged(own: nodes.Node) -> NodeDevices:
-    """Return a node whose GPUs, if it has any, are an extended resource.
+def of_plugin(own: nodes.Node, counts: Mapping[str, int], gpu_resource: str, contested: bool = False) -> NodeDevices:
+    """Return a node with the devices of its device plugins: those of `gpu_resource` as GPUs, slices as accelerators.
 
     Raises
     ------
     ValueError
     """
-    count = dict(own.extended).get(extended_resources.GPU_RESOURCE, 0)
-    return NodeDevices(extended_resources.machine(own.name, dict(own.labels), count, EXTENDED))
+    most = {name: MAX_GPUS if name == gpu_resource else MAX_SLICES for name in counts}
+    sizes = tuple(sorted((name, min(count, most[name])) for name, count in counts.items()))
+    allocatable = {} if contested else dict(own.extended)
+    missing = ((name, count - max(0, allocatable.get(name, 0))) for name, count in sizes)
+    labels = dict(own.labels)
+    wiring = tuple((key, labels[key]) for key in (names.MACHINE_MODEL, levels.CLIQUE) if key in labels)
+    machine = _plugin_machine(sizes, gpu_resource, plugin_resources.product(labels), wiring)
+    return NodeDevices(machine, plugin_devices=sizes, unallocatable=plugin_resources.accelerators(missing))
+
+
+@functools.lru_cache(maxsize=256)
+def _plugin_machine(
+    sizes: Amounts, gpu_resource: str, product: devices.GpuModel, labels: tuple[tuple[str, str], ...]
+) -> NodeTopology:
+    """Return what equal nodes share. Its GPUs have no UUID or address, and can't be partitioned or shared."""
+    count = dict(sizes).get(gpu_resource, 0)
+    plain = NodeTopology("plugin", gpus=tuple(devices.Gpu(index, product) for index in range(count)))
+    linked = catalog.assume(plain, dict(labels))
+    model = replace(product, name=plugin_resources.model_name(gpu_resource, product.name), mig=(), compute_slices=0)
+    kinds = (name for name, slices in sizes if name != gpu_resource for _ in range(slices))
+    return replace(
+        linked,
+        machine=linked.machine or (f"{count}x{product.name}" if count else f"slices-of-{product.name}"),
+        gpus=tuple(replace(gpu, model=model, shareable=False) for gpu in linked.gpus),
+        accelerators=tuple(devices.Accelerator(index, kind, product.name) for index, kind in enumerate(kinds)),
+    )
 
 
 def on_node(
@@ -97,7 +133,7 @@ def on_node(
 def _resources(machine: NodeDevices, own: nodes.Node) -> tuple[tuple[str, int], ...]:
     """Return what a node has a number of; GPUs of a device plugin are among its devices where no driver publishes any."""
     counted = (*own.resources, *own.extended)
-    return tuple((name, count) for name, count in counted if machine.driver or name != extended_resources.GPU_RESOURCE)
+    return tuple(each for each in counted if machine.driver or not plugin_resources.is_accelerator(each[0]))
 
 
 def _identified(machine: NodeDevices) -> Iterator[devices.Gpu]:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import node_admission, quantities
+from scheduler.model import node_admission, plugin_resources, quantities
 from scheduler.objects import node_selection, pod_resources
 
 
@@ -49,6 +49,8 @@ class Node:
         What its kubelet declares that some pods need.
     absent : bool
         Its object is gone, and may come back.
+    accelerators : tuple of (str, int)
+        The capacity of device plugins, which counts their unhealthy devices too; sorted.
     """
 
     name: str
@@ -67,6 +69,7 @@ class Node:
     avoided: tuple[Taint, ...] = ()
     features: tuple[str, ...] = ()
     absent: bool = False
+    accelerators: tuple[tuple[str, int], ...] = ()
 
     @property
     def away(self) -> bool:
@@ -104,6 +107,7 @@ def read(item: JsonObject) -> Node:
             taints=_taints(spec, node_selection.BARRING),
             deleting="deletionTimestamp" in metadata,
             avoided=_taints(spec, (node_selection.ASKING,)),
+            accelerators=plugin_resources.accelerators(_extended(status.get("capacity") or {})),
             features=tuple(status.get("declaredFeatures") or ()),
         )
     except (TypeError, ValueError) as error:

@@ -8,7 +8,7 @@ from typing import Any, TypedDict
 import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs, names, node_admission
+from scheduler.model import gangs, names, node_admission, plugin_resources
 from scheduler.objects import node_selection, pod_resources, pod_spreading, volumes
 
 FINISHED = ("Succeeded", "Failed")
@@ -144,7 +144,7 @@ class Pod:
     nodes : Admission
         On which nodes it may run, without our own pin.
     ready : bool
-        Whether it serves; read of pods with claims only, the others count as ready.
+        Whether it serves; read of pods with devices only, the others count as ready.
     rejected : bool
         Whether the kubelet did not admit it: it has failed, and none of its containers was ever there.
     unbound : str
@@ -160,7 +160,7 @@ class Pod:
     loose_rules : tuple of Balance
         What its `shared_rules` are if it gets no pin; () where a pin changes nothing.
     stalled : str
-        Why its kubelet can't make a container of it, "" without such a cause; read of pods with claims only.
+        Why its kubelet can't make a container of it, "" without such a cause; read of pods with devices only.
     retained : bool
         Whether it is being deleted and has finalizers other than that of a deletion in the foreground.
     wishes : tuple of (int, AffinityTerm)
@@ -234,6 +234,18 @@ class Pod:
         return f"{self.namespace}/{self.name}"
 
     @property
+    def plugin_devices(self) -> tuple[tuple[str, int], ...]:
+        """Return the accelerators that it asks of device plugins."""
+        if not self.extended:
+            return ()
+        return plugin_resources.accelerators(each for each in self.extended if each[0] not in self.claimed)
+
+    @property
+    def has_devices(self) -> bool:
+        """Return whether it has claims, or asks a device plugin for accelerators."""
+        return bool(self.claims or self.plugin_devices)
+
+    @property
     def mounts(self) -> tuple[str, ...]:
         """Return the names of its PersistentVolumeClaims and of its `disks`."""
         if not (self.volumes or self.disks):
@@ -297,6 +309,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         for status_entry in status.get("resourceClaimStatuses") or ()
     }
     needed = pod_resources.read(spec, status, largest_sum)
+    has_devices = bool(spec.get("resourceClaims") or plugin_resources.accelerators(needed.extended))
     return Pod(
         namespace=metadata.get("namespace", ""),
         name=metadata["name"],
@@ -334,8 +347,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         disrupted=_disrupted(status, "deletionTimestamp" in metadata),
         prepared=bool(spec.get("resourceClaims") and _true(status, SANDBOX)),
         preparing=bool(spec.get("resourceClaims")) and _is_false(status, SANDBOX),
-        stalled=_stalled(status) if spec.get("resourceClaims") and "deletionTimestamp" not in metadata else "",
-        ready=not spec.get("resourceClaims") or _is_ready(status),
+        stalled=_stalled(status) if has_devices and "deletionTimestamp" not in metadata else "",
+        ready=not has_devices or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
         **_rules(metadata, spec),

@@ -1,10 +1,10 @@
 """What the gating webhook does to a pod at its creation, pure: a gate until there is a plan, and the labels to find it by.
 
-A pod is gated when one of its claims is ours, or when that is not known yet: a claim template that was applied in
-the same breath as its pods has not reached our cache. The leader takes such a gate off again as soon as
+A pod is gated when it asks a device plugin for accelerators, when one of its claims is ours, or when that is not known yet:
+a claim template that was applied together with its pods has not reached our cache. The leader takes such a gate off as soon as
 all claims turn out to be foreign. The other way round would be worse: on servers without device taints, a pod that comes
 without a gate gets our devices from kube-scheduler. If the webhook does not answer at all, pods come without gate and labels;
-they wait for the taint, and are adopted. Pods without claims get only a gate, where their gang may have to wait for room.
+they wait for the taint, and are adopted. Pods without devices get only a gate, where their gang may have to wait for room.
 
 The same pod may be asked about twice (another webhook changed it) or never be kept (dry run): nothing is remembered, and
 what is right already is left alone.
@@ -83,7 +83,9 @@ class ClusterLookup(Protocol):
 
         `node` is the one that a pod names itself. What a device plugin gives out there becomes no claim.
 
-        A lookup may have `class_of` too: the class of the claim that any other resource becomes, "" for none.
+        A lookup may have `class_of` too: the class of the claim that any other resource becomes, "" for none. And
+        `keeps_resource`: whether a namespace has opted out. And `plans_on_plugin`: whether a pod is gated for a resource
+        that it keeps.
         """
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
@@ -150,7 +152,7 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
         return admission_review.allowed(asked.uid), AdmissionVerdict()
     patch: tuple[Operation, ...] = ()
     pod, whole = admission_review.pod(asked), functools.partial(admission_review.whole, asked)
-    if resources := _claimed(known, pod.spec):
+    if resources := _claimed(known, asked.namespace, pod.spec):
         try:
             limited = limit_ranges.named(known.limit_ranges(asked.namespace), pod, resources)
             pod, changed, patch = _with_claims(whole(), resources, limited)
@@ -165,20 +167,38 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
     return admission_review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
 
 
-def _claimed(known: ClusterLookup, spec: admission_review.Spec) -> Mapping[str, str]:
-    """Return the extended resources that become claims, with their classes; none if the pod asks for none of them."""
-    asked = {
-        resource
+def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
+    """Yield the extended resources that the containers of a pod name, with their amounts."""
+    return (
+        (resource, amount)
         for container in (*(spec.containers or ()), *(spec.init_containers or ()))
         if container.resources is not None
         for amounts in (container.resources.limits or {}, container.resources.requests or {})
-        for resource in amounts
+        for resource, amount in amounts.items()
         if "/" in resource
-    }
+    )
+
+
+def _claimed(known: ClusterLookup, namespace: str, spec: admission_review.Spec) -> Mapping[str, str]:
+    """Return the extended resources that become claims, with their classes; none if the pod asks for none of them."""
+    asked = {resource for resource, _ in _extended(spec)}
     classes = dict(known.claimed_resources(spec.node_name))
     if hasattr(known, "class_of"):  # lookups that programs wrote for 0.1.0 have none
         classes |= {resource: name for resource in sorted(asked) if (name := known.class_of(resource))}
+    if hasattr(known, "keeps_resource"):
+        classes = {
+            resource: name for resource, name in classes.items() if not known.keeps_resource(namespace, resource)
+        }
     return {} if asked.isdisjoint(classes) else classes
+
+
+def _asks_plugin(known: ClusterLookup, spec: admission_review.Spec) -> bool:
+    """Return whether a pod without a node waits for a plan on the nodes of a device plugin."""
+    if spec.node_name or not hasattr(known, "plans_on_plugin"):
+        return False
+    # The API server has written the amounts in their canonical form.
+    asked = (resource for resource, amount in _extended(spec) if str(amount) != "0")
+    return any(known.plans_on_plugin(resource, spec.scheduler_name) for resource in asked)
 
 
 def _with_claims(
@@ -251,7 +271,7 @@ def judged(
     BadRequest
         A pod that `known` can't read.
     """
-    if not _waits(known, namespace, pod.spec.resource_claims or ()):
+    if not (_waits(known, namespace, pod.spec.resource_claims or ()) or _asks_plugin(known, pod.spec)):
         verdict = _without_devices(namespace, pod.metadata, whole)
         waits = not verdict.denied and _accompanies(known, pod, whole)
         return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict

@@ -128,7 +128,7 @@ def with_standing(
         An annotation of the owner can't be read.
     """
     living = [pod for pod in members if not pod.gone]
-    with_devices = [pod for pod in living if pod.claims]
+    with_devices = [pod for pod in living if pod.has_devices]
     own = group_rules.priority(owner)
     own = batch_pod_groups.priority(with_devices, objects) if own is None else own
     most = max((pod.priority for pod in living), default=gang.priority)
@@ -141,7 +141,7 @@ def with_standing(
         top_priority=most if most > gang.priority else None,
         preemptible=gang.preemptible
         and above.preemptible is not False
-        and _may_leave([pod for pod in living if not pod.claims])
+        and _may_leave([pod for pod in living if not pod.has_devices])
         and not _is_protected(owner, living, objects),
         guaranteed=_is_guaranteed(owner, living, objects),
         preempts=_may_preempt(owner, with_devices, objects),

@@ -6,7 +6,7 @@ from typing import Any
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs
+from scheduler.model import gangs, plugin_resources
 from scheduler.model.annotations import MAX_PODS
 from scheduler.objects import pods, tenants
 from scheduler.workloads import observed_gangs, watched_kinds, well_known
@@ -218,9 +218,8 @@ class RoleOutline:
 
     @property
     def claims(self) -> bool:
-        """Return whether its pods have claims, also those that have finished and ask for nothing any more."""
-        asked = (self.template.get("spec") or {}).get("resourceClaims")
-        return bool(asked) or any(seat.pod.claims for seat in self.seated)
+        """Return whether its pods have devices, also those that have finished and ask for nothing any more."""
+        return any(seat.pod.has_devices for seat in self.seated) or has_devices(self.template)
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,6 +324,15 @@ def asks_alike(later: JsonObject, first: JsonObject) -> bool:
 def same_nodes(template: JsonObject, other: JsonObject) -> bool:
     """Return whether the pods of two templates select the same nodes, and tolerate the same taints."""
     return _pod_of(template).nodes == _pod_of(other).nodes
+
+
+def has_devices(template: JsonObject) -> bool:
+    """Return whether the pods of a template have claims, or ask a device plugin for accelerators."""
+    spec = template.get("spec") or {}
+    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    amounts = ((each.get("resources") or {}).get(part) or {} for each in containers for part in ("limits", "requests"))
+    asked = (name for each in amounts for name, amount in each.items() if str(amount) != "0")
+    return bool(spec.get("resourceClaims")) or any(map(plugin_resources.is_accelerator, asked))
 
 
 def gets_claims(template: JsonObject, claimed: Container[str]) -> bool:

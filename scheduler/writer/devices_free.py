@@ -13,8 +13,9 @@ from collections.abc import Awaitable, Callable
 from scheduler.cluster import world
 from scheduler.common.apiserver import timestamps
 from scheduler.lifecycle import overdue_pods
-from scheduler.lifecycle.views import occupied_devices
+from scheduler.lifecycle.views import occupied_devices, plugin_capacity
 from scheduler.lifecycle.views.occupied_devices import Holder
+from scheduler.messages import plugin_messages
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
 from scheduler.workloads import plans
@@ -27,6 +28,36 @@ LONG_S = 35.0
 
 POLL_S = 0.05
 LATE_POLL_S = 1.0
+
+
+COMPETITOR_S = 1.0
+"""kube-scheduler has bound a pod after this that waited for the devices which have just become free."""
+
+
+class Taken(Exception):
+    """Pods that stay have taken devices of a plugin that a plan counts on; nothing of that plan is written."""
+
+
+async def claim_plugin_devices(known: world.World, new: plans.Plan) -> None:
+    """Count the pods of a plan on the nodes of device plugins from now on, if they still fit.
+
+    Pods of other namespaces that fit there go first: kube-scheduler would bind them between the pods of the gang.
+
+    Raises
+    ------
+    Taken
+    TimeoutError
+    """
+    if plugin_capacity.has_competitor(known, new):
+        await asyncio.sleep(COMPETITOR_S)
+        known.store.catch_up()
+    while (shortage := next(plugin_capacity.shortages(known, new), None)) is not None:
+        if not shortage.passing:
+            raise Taken(plugin_messages.taken(shortage))
+        await wait(known, new)
+    known.live.plugins.ungating.update(
+        pod.uid for pod in new.pods if pod.uid in known.live.plugins.planned_on(pod.node)
+    )
 
 
 async def wait(
@@ -54,9 +85,7 @@ async def wait(
     tell_at = loop.time()
     # All are looked at again once each of these has changed.
     while holding := occupied_devices.holders(known, new) or _in_the_way(known, new):
-        while holding := [
-            holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
-        ]:
+        while holding := _remaining(known, new, holding):
             over = loop.time() >= end
             if over and (
                 timeout_s is not None
@@ -76,6 +105,13 @@ async def wait(
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
 
 
+def _remaining(known: world.World, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
+    """Return the holders that have not changed. Of a plugin's devices any will do, so these are counted anew."""
+    if any(holder.claim is None for holder in holding):
+        return occupied_devices.holders(known, new) or _in_the_way(known, new)
+    return [holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim]
+
+
 def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
     """Return the claims of the pods that leave for a gang, and still have room that its pods need, or may not run beside them."""
     if not known.leaving:
@@ -88,10 +124,14 @@ def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
     coming: dict[str, list[pods.Pod]] = {}
     for pod, node in places:
         coming.setdefault(node, []).append(pod)
-    return [
-        Holder(pod.node, key, claim)
+    in_way = [
+        pod
         for pod in victims
         if pod.uid in apart or (pod.node in coming and _has_room_of(known, pod, coming[pod.node]))
+    ]
+    return [Holder(pod.node, (pod.namespace, pod.name), None) for pod in in_way if pod.plugin_devices] + [
+        Holder(pod.node, key, claim)
+        for pod in in_way
         for key in ((pod.namespace, ref.claim) for ref in pod.claims)
         if (claim := known.on_pool.get(pod.node, {}).get(key)) is not None and claim.uid not in known.holders
     ]
@@ -131,5 +171,5 @@ def awaited_s(known: world.World, pod: pods.Pod) -> float:
 
 def _holders_of(known: world.World, holder: Holder) -> list[str]:
     """Return the pods of a claim, or the claim if it has none."""
-    users = [f"pod {name}" for namespace, name in known.gangs.users(holder.claim) if known.pod((namespace, name))]
-    return users or [f"claim {holder.claim.key}"]
+    users = [f"pod {pod.name}" for pod in occupied_devices.users(known, [holder])]
+    return users or [f"claim {'/'.join(holder.key)}"]

@@ -45,7 +45,9 @@ def _annotations(planned: plans.PlannedPod, size: int) -> dict[str, str]:
     devices = ",".join(row.device for claim in planned.claims for row in claim.rows)
     rank = {names.PLANNED_RANK: str(planned.rank), names.PLANNED_SIZE: str(size)}
     group = {names.PLANNED_GROUP: planned.group_terms} if planned.group_terms else {}
-    place = {names.PLANNED_DEVICES: devices} | ({} if planned.pinned else {names.PLANNED_NODE: planned.node})
+    place = ({names.PLANNED_DEVICES: devices} if devices else {}) | (
+        {} if planned.pinned else {names.PLANNED_NODE: planned.node}
+    )
     return rank | place | group
 
 

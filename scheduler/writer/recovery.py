@@ -273,8 +273,9 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
     """
     key = known.plan.identity.key
     taken, lost = there.taken(known.plan), known.unpublished(published)
+    unreserved = any(pod.plugin_devices for pod in known.pods.values())
     try:
-        if (known.released or (known.whole and not lost)) and not taken:
+        if (known.released or (known.whole and not (lost or unreserved))) and not taken:
             await writer.resume(known.plan, known.pending)
             await writer.claims.take_back(known.plan.identity.namespace, known.left)
             log.info("plan of the leader before finished", gang=key)
@@ -288,6 +289,8 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
             why = f"its devices are of claim {taken[0]} by now"
         elif lost:
             why = f"node {lost[0]} does not publish its devices any more"
+        elif unreserved and known.whole:
+            why = "nothing has reserved the devices of a device plugin for it while no scheduler led"
         await writer.undo(known.plan, [pod for pod in known.plan.pods if not known.bound(pod)], why)
         log.info("plan of the leader before undone", gang=key, because=why)
     except plan_writer.FAILED as error:

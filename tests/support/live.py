@@ -66,6 +66,13 @@ def pod(
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "annotations": notes}, "spec": spec}
 
 
+def on_plugin(item: dict[str, Any], count: int, resource: str = "nvidia.com/gpu") -> dict[str, Any]:
+    """Return a pod of `pod` that asks a device plugin in the place of its claim."""
+    del item["spec"]["resourceClaims"]
+    item["spec"]["containers"][0]["resources"]["limits"] = {resource: str(count)}
+    return item
+
+
 def checked(turn: Callable[[control_loop.ControlLoop], None]) -> Callable[[control_loop.ControlLoop], None]:
     """Have the state of every tracked gang checked after each turn; an illegal one ends the scheduler, and so the test.
 

@@ -49,6 +49,7 @@ class Gang:
     """What a user creates; `least` is the minimum of an elastic gang, 0 for none.
 
     A gang with a `group` shares that PodGroup with others, and they need so many pods `together`.
+    One with a `resource` asks a device plugin for it, and has no claims.
     """
 
     name: str
@@ -63,6 +64,7 @@ class Gang:
     node: str = ""
     group: str = ""
     together: int = 0
+    resource: str = ""
 
 
 @dataclass(repr=False)  # pytest would print the whole cluster for an assertion that fails, which takes many minutes
@@ -189,6 +191,8 @@ class Town:
             pod["spec"]["schedulingGroup"] = {"podGroupName": gang.group}
         if driver:
             del pod["spec"]["resourceClaims"]
+        elif gang.resource:
+            live.on_plugin(pod, gang.gpus, gang.resource)
         pod["metadata"]["labels"] = labels
         pod["spec"]["priority"] = gang.priority
         if gang.node:

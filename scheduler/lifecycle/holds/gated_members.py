@@ -19,7 +19,7 @@ KUEUE_GATES = frozenset({well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOL
 
 def is_gated(pod: pods.Pod) -> bool:
     """Return whether a pod waits for its gang, and needs no plan of its own."""
-    return names.GATE in pod.gates and not (pod.claims or pod.gone)
+    return names.GATE in pod.gates and not (pod.has_devices or pod.gone)
 
 
 def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[None]:
@@ -87,7 +87,7 @@ def _can_wait(workload: ObservedGang) -> bool:
     if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
         return True
     others_made = operators.of(workload.identity).gates_members and any(
-        member.pod.claims for member in workload.members
+        member.pod.has_devices for member in workload.members
     )
     return workload.complete or (others_made and bool(workload.missing))
 

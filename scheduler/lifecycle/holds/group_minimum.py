@@ -175,7 +175,7 @@ def _is_certain(ctx: Context, pod: pods.Pod) -> bool:
     """Return whether a pod of another gang has its place, or nobody waits until it has."""
     identity = ctx.gang_of(pod)
     # A gang of the group's other pods is whole only when the gangs beside it run, so nobody waits for it.
-    return bool(pod.place) or not pod.claims or identity is None or operators.of(identity).is_group
+    return bool(pod.place) or not pod.has_devices or identity is None or operators.of(identity).is_group
 
 
 def _may_start(ctx: Context, pod: pods.Pod) -> bool:

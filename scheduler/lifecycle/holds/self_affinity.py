@@ -246,13 +246,13 @@ def _requests(
 
     def kind(pod: pods.Pod) -> Hashable:
         claims = tuple(ref.template or ref.claim for ref in pod.claims)
-        return pod.namespace, pod.nodes, pod.volumes, claims, pod.cpu_milli, pod.memory_mib
+        return pod.namespace, pod.nodes, pod.volumes, claims, pod.extended, pod.cpu_milli, pod.memory_mib
 
     read = {kind(first): own}  # reading compares a pod with all others, so replicas are read once
     for pod in peers:
         if kind(pod) not in read:
             try:
-                read[kind(pod)] = ctx.view.wanted(pod, ctx.compiled) if pod.claims else own
+                read[kind(pod)] = ctx.view.wanted(pod, ctx.compiled) if pod.has_devices else own
             except ValueError:
                 read[kind(pod)] = own
         yield read[kind(pod)]

@@ -201,4 +201,4 @@ def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:
 
 
 def _runs(pod: pods.Pod) -> bool:
-    return bool(pod.claims and pod.place) and not (pod.gone or pod.deleting)
+    return bool(pod.has_devices and pod.place) and not (pod.gone or pod.deleting)

@@ -184,7 +184,7 @@ def _may_reclaim(ctx: Context, workload: ObservedGang) -> bool:
 
 def _waits_alone(pod: pods.Pod, known: world.World) -> bool:
     """Return whether a pod without devices lacks a node, and can get one before the rest of its gang does."""
-    if pod.claims or pod.node or set(pod.gates) - {names.GATE}:
+    if pod.has_devices or pod.node or set(pod.gates) - {names.GATE}:
         return False
     return not (pod.group or pod.spread or inter_pod_affinity.follows_waiting(pod, known))
 

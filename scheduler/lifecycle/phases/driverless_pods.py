@@ -46,7 +46,7 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
     since = gang.startup.preparing_since
     if slow := [pod for pod in bound if pod.preparing and since.get(pod.uid, now) + patience.SANDBOX_S <= now]:
         return Report(gang, Topic.NO_SANDBOX, slow)
-    companions = (pod for pod in ctx.all_stages(gang) if not (pod.claims or pod.gone or pod.deleting))
+    companions = (pod for pod in ctx.all_stages(gang) if not (pod.has_devices or pod.gone or pod.deleting))
     refused = list(filter(scheduler_signs.is_refused, companions))
     return Report(gang, Topic.COMPANIONS_REFUSED, refused) if refused else None
 

@@ -126,6 +126,9 @@ class GangView:
                     return  # their claims are not known yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
+            elif any(ownership.asks_plugin(pod, self.known) for pod in members):
+                why = "these pods were created without Muster's gate, so kube-scheduler places them"
+                remedy = f"recreate them in a namespace with the label {names.MANAGED}=true"
             elif not other and operators.of(identity).has_device_templates(identity, self.objects):
                 return
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
@@ -152,7 +155,7 @@ class GangView:
     def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
         """Return the pods that were gated in vain: none of their claims is ours, or others have got the devices for them."""
         members = self.known.gangs.members(identity.key)
-        gated = [pod for pod in members if names.GATE in pod.gates and pod.claims]
+        gated = [pod for pod in members if names.GATE in pod.gates and pod.has_devices]
         served = bool(gated) and shared_claims.all_served(members, self.known)
         return [
             pod
@@ -161,8 +164,8 @@ class GangView:
         ]
 
     def companions(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
-        """Return the living pods of a gang that have no claims."""
-        return [pod for pod in self.known.gangs.members(workload.identity.key) if not (pod.claims or pod.gone)]
+        """Return the living pods of a gang that ask for no devices."""
+        return [pod for pod in self.known.gangs.members(workload.identity.key) if not (pod.has_devices or pod.gone)]
 
     def unranked(
         self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
@@ -249,6 +252,9 @@ class GangView:
         ValueError
             It can't be planned; the message says why.
         """
+        catalog = self.known.live.catalog()
+        if pod.plugin_devices and not (pod.claims or catalog.plugged):
+            return None
         if pod.claims and (
             ownership.wants_other_devices(pod, self.known) or shared_claims.all_served([pod], self.known)
         ):
@@ -266,6 +272,9 @@ class GangView:
             It asks by an extended resource, so that there is no claim to write into.
         """
         ownership.check_claims(pod, self.known)
+        is_unpinnable = pod.uid and not (pod.node or pod.gone or ownership.is_gated_for_plugin(pod, self.known))
+        if is_unpinnable and not pod.claims and ownership.asks_plugin(pod, self.known):
+            raise outlines.NotYet(f"kube-scheduler to bind pod {pod.key}, which was created without Muster's gate")
         expected = not pod.node or node_name.is_fixed(pod, self.known)
         if expected and any(self.known.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
             if awaited := self.known.missing_templates(pod):

@@ -1,4 +1,4 @@
-"""Which devices the pods of a gang have already, by their allocated claims."""
+"""Which devices the pods of a gang have already, by their allocated claims or their nodes' device plugins."""
 
 from dataclasses import replace
 
@@ -35,9 +35,11 @@ def grants(
 def grant_of(
     known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
-    """Return what a pod holds, None unless all its claims are allocated on one node of the fleet."""
+    """Return what a pod holds, None unless all its claims are allocated on one node of the fleet, or a plugin serves it."""
     if shared_claims.holder(pod, known) is not None:
         return None  # what it uses is counted with the other pod
+    if pod.plugin_devices and (of_plugin := _of_plugin(known, pod, asked, compiled)) is not None:
+        return of_plugin
     own = claims_of(known, pod)
     plans = known.live.options.plans
     held_rows = (row for claim in own.values() for row in claim.rows or () if plans(row))
@@ -56,13 +58,25 @@ def grant_of(
     )
 
 
+def _of_plugin(
+    known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
+) -> snapshots.Grant | None:
+    """Return what a pod holds of the device plugin on the node to which it is bound or pinned."""
+    row, machine = compiled.topology.row.get(pod.place), known.live.machine(pod.place)
+    if pod.gone or row is None or machine is None:
+        return None
+    use = snapshots.Grant(row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources)
+    held = foreign_usage.with_plugin_devices(use, machine, pod.plugin_devices)
+    return held if held.mask or held.accelerators else None
+
+
 def standing(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
     """Return the plan that a gang's allocated claims amount to."""
     planned = []
     for member in workload.members:
         own = claims_of(known, member.pod).values()
         had = tuple(plans.PlannedClaim(claim.name, claim.uid, claim.rows) for claim in own if claim.rows is not None)
-        node = member.pod.node or next((claim.node for claim in own if claim.node), "")
+        node = member.pod.node or next((claim.node for claim in own if claim.node), member.pod.place)
         planned.append(plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had))
     return plans.Plan(workload.identity, tuple(planned), 0)
 

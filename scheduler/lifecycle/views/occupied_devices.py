@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from scheduler.cluster import mirror, world
 from scheduler.common.apiserver import timestamps
+from scheduler.lifecycle.views import plugin_capacity
 from scheduler.model import claims, devices, nodes
 from scheduler.objects import pods
 from scheduler.objects.claims import Claim
@@ -13,15 +14,20 @@ from scheduler.workloads import plans
 
 
 class Holder(NamedTuple):
-    """A claim that has devices of a node, as the mirror has it."""
+    """A claim that has devices of a node, as the mirror has it; or without a claim, a pod that has those of a plugin."""
 
     node: str
     key: mirror.Key
-    claim: Claim
+    claim: Claim | None
 
 
 def holders(known: world.World, new: plans.Plan) -> list[Holder]:
-    """Return the claims that have a device which a plan gives to another."""
+    """Return the claims that have a device which a plan gives to another, and the pods that have to end before it fits."""
+    ending = (pod for each in plugin_capacity.shortages(known, new) if each.passing for pod in each.holders)
+    return [*_claims(known, new), *(Holder(pod.place, (pod.namespace, pod.name), None) for pod in ending)]
+
+
+def _claims(known: world.World, new: plans.Plan) -> list[Holder]:
     own = {claim.uid for pod in new.pods for claim in pod.claims}
     wanted: dict[str, list[claims.Allocation]] = {}
     for pod in new.pods:
@@ -29,13 +35,13 @@ def holders(known: world.World, new: plans.Plan) -> list[Holder]:
     others = []
     for node, allocations in wanted.items():
         machine = known.live.machine(node)
-        if machine is None:
+        if machine is None or not machine.driver:
             continue
         mine = claims.held(machine.topology, allocations)
         there = [Holder(node, key, claim) for key, claim in known.on_pool.get(node, {}).items() if claim.uid not in own]
         crowding = _crowding(known, allocations, there)
         for holder in there:
-            if holder.key in crowding or overlap(mine, _held(holder.claim.rows or (), machine.topology)):
+            if holder.key in crowding or overlap(mine, _held(_rows(holder), machine.topology)):
                 others.append(holder)
     return others
 
@@ -47,7 +53,7 @@ def _crowding(known: world.World, wanted: list[claims.Allocation], there: list[H
     """
     crowding: set[mirror.Key] = set()
     for device in {row.device for row in wanted if row.share_id}:
-        taken = {holder.key: _milli(holder.claim.rows or (), device) for holder in there}
+        taken = {holder.key: _milli(_rows(holder), device) for holder in there}
         excess = sum(taken.values()) + _milli(wanted, device) - devices.WHOLE_GPU_MILLI
         if excess <= 0:
             continue
@@ -62,14 +68,19 @@ def _crowding(known: world.World, wanted: list[claims.Allocation], there: list[H
     return crowding
 
 
+def _rows(holder: Holder) -> tuple[claims.Allocation, ...]:
+    return holder.claim.rows or () if holder.claim is not None else ()
+
+
 def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
     """Return what some rows have of a GPU as shares."""
     return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
 
 
 def users(known: world.World, holding: list[Holder]) -> list[pods.Pod]:
-    """Return the pods of some claims."""
-    keys = dict.fromkeys(key for holder in holding for key in known.gangs.users(holder.claim))
+    """Return the pods of some holders."""
+    several = (known.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in holding)
+    keys = dict.fromkeys(key for own in several for key in own)
     return [pod for pod in map(known.pod, keys) if pod is not None]
 
 

@@ -87,6 +87,8 @@ def _assigned(
     machine = view.known.live.machine(node)
     if machine is None:
         raise Unplannable(f"pod {pod.key}: node {node} has left the fleet")
+    if machine.plugin_devices and pod.plugin_devices:
+        return ()  # the kubelet chooses
     own, mirror = held_devices.claims_of(view.known, pod), view.known.store
     try:
         specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])

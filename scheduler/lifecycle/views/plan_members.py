@@ -36,7 +36,7 @@ def unplanned(known: world.World, workload: observed_gangs.ObservedGang) -> Iter
     stay = operators.of(workload.identity).keeps_companions
     for pod in known.gangs.members(workload.identity.key):
         runs = pod.node and not (pod.gone or pod.uid in planned)
-        companion = not stay and (not pod.claims or ownership.foreign(pod, known))
+        companion = not stay and (not pod.has_devices or ownership.foreign(pod, known))
         if runs and (companion or shared_claims.holder(pod, known) is not None):
             yield pod
     yield from shared_claims.guests(workload, known)

@@ -483,11 +483,14 @@ class Executor(gang_reports.GangReports):
             with self.observer.stage(gang.key, "write"):
                 with self.observer.stage(gang.key, "free"):
                     await self._free(gang, new, before)
+                    await devices_free.claim_plugin_devices(self.known, new)
                 self.unbegun.pop(asyncio.current_task(), None)
                 await self._start(gang, new, before)
         except plan_writer.StartFailed as error:
             problem, unreleasable = str(error), error.unreleasable
             stands = error.stands
+        except devices_free.Taken as error:
+            problem, stands = str(error), before
         except (TimeoutError, OSError, aiohttp.ClientError, errors.ApiError) as error:
             problem = fenced_client.in_words(error)
             stands = before

@@ -104,7 +104,10 @@ class PlannedNodes(Mapping[str, str]):
         known = self.loop.known
         pod = known.pod(known.by_uid[uid])
         claims = [known.claim(pod.namespace, ref.claim) for ref in pod.claims] if pod else []
-        if pod is None or not pod.pinned or not any(claim and claim.rows is not None for claim in claims):
+        has_devices = any(claim and claim.rows is not None for claim in claims) or (
+            pod and pod.released and pod.plugin_devices
+        )
+        if pod is None or not pod.pinned or not has_devices:
             raise KeyError(uid)
         return pod.pinned
 

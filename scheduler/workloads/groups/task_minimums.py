@@ -150,13 +150,13 @@ def _is_shed(pod: pods.Pod) -> bool:
 
 def has_started(pod: pods.Pod) -> bool:
     """Return whether the subgroup of a pod has started; a pod without devices gets its node whether or not that has room."""
-    return pod.released or bool(pod.node and pod.claims)
+    return pod.released or bool(pod.node and pod.has_devices)
 
 
 def _only_spare_wait(living: Sequence[pods.Pod], needs: Counter[str], tasks: Tasks) -> bool:
     """Return whether pods wait that no task needs, and no others: they would take the room of a lost one."""
     unmet = needs - Counter(tasks.of(pod) for pod in living if pod.place)
-    waiting = {tasks.of(pod) for pod in living if pod.claims and not pod.place}
+    waiting = {tasks.of(pod) for pod in living if pod.has_devices and not pod.place}
     return bool(waiting) and waiting.isdisjoint(unmet)
 
 

@@ -89,10 +89,10 @@ class Annotated(interfaces.GangOperator):
 
 
 def _gang_name(item: JsonObject, owner: pods.Owner) -> str:
-    """Return the gang that all pod templates with claims of a Workload name; "" where they name none, or several."""
+    """Return the gang that all pod templates with devices of a Workload name; "" where they name none, or several."""
     sets = ((each.get("name"), each.get("template") or {}) for each in (item.get("spec") or {}).get("podSets") or ())
     templates = [template for name, template in sets if _named(template) or name != identities.late_pod_set(owner.kind)]
-    claiming = [template for template in templates if (template.get("spec") or {}).get("resourceClaims")]
+    claiming = list(filter(outlines.has_devices, templates))
     gang_names = set(map(_named, claiming or templates))
     return gang_names.pop() if len(gang_names) == 1 else ""
 

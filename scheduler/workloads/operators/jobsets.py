@@ -269,7 +269,7 @@ def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects)
 def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
     """Return whether a living pod of some parts has its devices."""
     living = [seat.pod for part in parts for seat in part.seated if not seat.pod.gone]
-    return any(pod.released or (pod.node and pod.claims) for pod in living)
+    return any(pod.released or (pod.node and pod.has_devices) for pod in living)
 
 
 def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:

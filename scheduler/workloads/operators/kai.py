@@ -154,7 +154,7 @@ class PodGroup(group_objects.PodGroup):
         placed: dict[str, list[pods.Pod]] = defaultdict(list)
         for pod in (pod for pod in members if not (pod.gone or pod.deleting)):
             has[self.task_of(pod)] += bool(pod.place)
-            beside[self.task_of(pod)] += not (pod.place or pod.claims)  # kube-scheduler may bind it any moment
+            beside[self.task_of(pod)] += not (pod.place or pod.has_devices)  # kube-scheduler may bind it any moment
             if pod.released:
                 placed[self.task_of(pod)].append(pod)
 

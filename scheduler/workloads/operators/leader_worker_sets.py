@@ -178,7 +178,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
         """The last replicas are updated first."""
         return any(
-            pod.namespace == own.namespace and pod.node and pod.claims and not (pod.gone or pod.deleting)
+            pod.namespace == own.namespace and pod.node and pod.has_devices and not (pod.gone or pod.deleting)
             for own in (member.pod for member in workload.members[:1])
             for pod in objects.pods_with_label(NAME, workload.identity.owner)
             if pod.labels.get(REVISION) != own.labels.get(REVISION) and _number(pod) < _number(own)

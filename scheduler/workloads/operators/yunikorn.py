@@ -99,7 +99,7 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
     except (ValueError, LookupError, TypeError):
         remedy = "write a JSON list of objects, each with name and minMember"
         raise bad_input.BadInput("is no list of task groups", file=where, field=place, remedy=remedy) from None
-    if pod.claims and applications.is_driver(pod):
+    if pod.has_devices and applications.is_driver(pod):
         listed = [(name, count) for name, count in listed if name == pod.annotations.get(TASK_GROUP)]
         listed = listed or [(pod.annotations.get(TASK_GROUP, ""), 1)]
     if ray.NODE_TYPE in pod.labels and pod.annotations.get(TASK_GROUP) != ray.SUBMITTER:
@@ -129,7 +129,7 @@ def _listed(members: Sequence[pods.Pod]) -> dict[str, int]:
 
 def _unlisted(members: Sequence[pods.Pod]) -> Iterator[str]:
     """Yield a sentence if pods name task groups that none of them lists; a driver of Spark may list more than counts."""
-    if any(pod.claims and applications.is_driver(pod) for pod in members):
+    if any(pod.has_devices and applications.is_driver(pod) for pod in members):
         return
     try:
         listed = _listed(members)

@@ -5,9 +5,11 @@ Each is a function of the changed object; `Controllers` feeds them all changes o
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import other_owners
 from tests.testbed.embedded import claims, failure
 from tests.testbed.embedded.objects import FOREGROUND, Objects
 from tests.testbed.embedded.requests import copies
@@ -188,8 +190,10 @@ class Controllers:
     # scheduler
 
     def _schedule(self, change: Change) -> None:
-        """Bind what is pinned to a node that exists and has all its claims allocated; nothing else is decided here."""
-        pods = [self._now(change)] if change.storage == "pods" else list(self.store.of("pods").values())
+        """Bind what is pinned to a node that exists and has its claims and accelerators; nothing else is decided here."""
+        frees = change.storage == "pods" and (change.after is None or _phase(change.after) in DONE)
+        alone = change.storage == "pods" and not (frees and accelerators(change.last))
+        pods = [self._now(change)] if alone else list(self.store.of("pods").values())
         for pod in pods:
             if pod is not None and _waits(pod):
                 why = self._bind(pod)
@@ -203,6 +207,8 @@ class Controllers:
             return "no node was chosen: the embedded scheduler only binds pods pinned by matchFields metadata.name"
         if self.store.get("nodes", "", node) is None:
             return f"node {node} not found"
+        if lacking := self._lacking(pod, node):
+            return f"0/1 nodes are available: 1 Insufficient {lacking}."
         held = [self.store.get(CLAIMS, meta["namespace"], name) for name in claim_names(pod)]
         if None in held or len(held) < len(pod["spec"].get("resourceClaims") or []):
             return "waiting for resource claims to be created"
@@ -225,6 +231,14 @@ class Controllers:
         target = Target(self._kind("pods"), meta["namespace"], meta["name"], "binding")
         self.objects.bind(target, {"target": {"kind": "Node", "name": node}}, "kube-scheduler")
         return ""
+
+    def _lacking(self, pod: JsonDict, node: str) -> str:
+        """Return a resource of a device plugin of which a node has too little left for a pod; "" for none."""
+        wanted = accelerators(pod)
+        there = (other for other in self.store.of("pods").values() if wanted and other["spec"].get("nodeName") == node)
+        used = sum((accelerators(other) for other in there if _phase(other) not in DONE), wanted)
+        allocatable = ((self.store.get("nodes", "", node) or {}).get("status") or {}).get("allocatable") or {}
+        return next((name for name in wanted if used[name] > int(allocatable.get(name, 0))), "")
 
     def _mark_unschedulable(self, pod: JsonDict, why: str) -> None:
         conditions = [
@@ -299,6 +313,13 @@ class Controllers:
 
 def _phase(pod: JsonDict) -> str:
     return str((pod.get("status") or {}).get("phase", ""))
+
+
+def accelerators(pod: JsonDict) -> Counter[str]:
+    """Return what the containers of a pod ask of device plugins for GPUs and the like."""
+    limits = ((container.get("resources") or {}).get("limits") or {} for container in pod["spec"]["containers"])
+    asked = ({name: int(each[name]) for name in each if other_owners.is_gpu_resource(name)} for each in limits)
+    return sum(map(Counter, asked), Counter[str]())
 
 
 def _attached(claim: JsonDict | None) -> bool:

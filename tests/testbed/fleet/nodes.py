@@ -76,8 +76,11 @@ def _filled(member: presets.Member, template: Body) -> Body:
 def _templates(fleet: str, kind: str, clique: str, minor: int, driver: str) -> tuple[Body, ...]:
     """Return the objects of a kind of node with marks for the names."""
     made = machine(presets.Member(**MARKS, kind=kind, clique=clique))
-    if driver == vendor_slices.NVIDIA:
+    if driver in (vendor_slices.NVIDIA, presets.DEVICE_PLUGIN):
         made = dataclasses.replace(made, labels=(*made.labels, *vendor_slices.nvidia_labels(made).items()))
+    if driver == presets.DEVICE_PLUGIN:
+        made, published = dataclasses.replace(made, resources=(("nvidia.com/gpu", len(made.gpus)),)), []
+    elif driver == vendor_slices.NVIDIA:
         published = [vendor_slices.resource_slice(driver, made.name, vendor_slices.nvidia(made))]
     else:
         published = node_slices.encode(made, form=node_slices.layout(minor))
@@ -116,6 +119,7 @@ def _node(made: nodes.NodeTopology, fleet: str) -> dict[str, Any]:
         FLEET_LABEL: fleet,
     }
     room = {"cpu": f"{made.cpu_milli}m", "memory": f"{made.memory_mib}Mi", "pods": str(MAX_PODS)}
+    room |= {name: str(count) for name, count in made.resources}
     return {
         "apiVersion": "v1",
         "kind": "Node",

@@ -13,7 +13,8 @@ from scheduler.model.machine_models import catalog
 
 ZONES = ("zone-a", "zone-b")
 NVL72 = "gb200-nvl72"
-DRIVERS = (claims.DRIVER, "gpu.nvidia.com")
+DEVICE_PLUGIN = "device-plugin"
+DRIVERS = (claims.DRIVER, "gpu.nvidia.com", DEVICE_PLUGIN)
 DOMAINS = uuid.UUID("6d757374-6572-4000-8000-000000000000")
 """Namespace of the made-up identities of NVLink fabrics."""
 
@@ -49,6 +50,7 @@ class Fleet:
     """Blocks of racks; the zone of a block is its number's turn.
 
     `driver` publishes the GPUs: Muster's, or ``gpu.nvidia.com`` with the labels of GPU feature discovery and its DeviceClass.
+    With `DEVICE_PLUGIN` nodes have these labels and an allocatable ``nvidia.com/gpu``, and no slices.
     """
 
     name: str

@@ -81,7 +81,7 @@ def _applications(
     for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
         identity = cluster.gang_of(pod)
         group = batch_pod_groups.of(pod, cluster.objects)
-        if identity and group and (not pod.gates or (pod.gates == (names.GATE,) and not pod.claims)):
+        if identity and group and (not pod.gates or (pod.gates == (names.GATE,) and not pod.has_devices)):
             others = (other for other in cluster.members(identity.key) if other.uid != pod.uid)
             yield _Application(pod, group, [other for other in others if other.place and not other.finished])
 

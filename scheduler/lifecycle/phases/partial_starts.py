@@ -1,0 +1,97 @@
+"""Ends the start of a gang in which some pods did not get their devices from a device plugin.
+
+Another pod was bound first, or the kubelet rejected the pod. A pinned pod can't go to another node, so it has to be replaced.
+Where replacements fit beside the pods that are bound, these stay. Otherwise all pods are deleted, and the gang waits whole.
+A gang that has run before is left to `missing_pods`: its work would be lost.
+"""
+
+import math
+
+from scheduler.lifecycle.actions import GiveUp, Step, WakeAt
+from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.reports import Report, Topic
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views import plugin_capacity, scheduler_signs, unbound_pods
+from scheduler.model import gangs
+from scheduler.objects.pods import Pod
+from scheduler.placement import placements
+
+
+def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    """Replace the pods that have lost their devices before they started, or give up the whole start."""
+    holding = ctx.holding(gang)
+    if gang.plan is None or holding is None:
+        gang.startup.partial_since = math.inf
+        return
+    if not (gang.settled and any(pod.plugin_devices for pod in gang.pods)):
+        return
+    planned = list(filter(None, map(ctx.known.pod_of, gang.planned)))
+    bound = [pod for pod in planned if pod.node and not (pod.gone or pod.deleting)]
+    if len(bound) >= holding.gang.minimum:
+        gang.startup.partial_since = math.inf
+    if outrun := _outrun(ctx, gang):
+        yield from _replace_unbound(ctx, gang, outrun, bound, now)
+    elif gang.startup.partial_since < math.inf:
+        yield from _await_replacements(ctx, gang, bound, now)
+    elif rejected := _rejected_at_start(planned, holding.gang.minimum):
+        if holding.gang.movable and _fit_elsewhere(ctx, gang, rejected):
+            gang.startup.partial_since = now
+            yield from _await_replacements(ctx, gang, bound, now)
+        else:
+            yield GiveUp(Report(gang, Topic.KUBELET_REJECTED, rejected))
+
+
+def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:
+    """Return the pinned pods that kube-scheduler refuses, and preempts nobody for, since their devices are gone."""
+    waiting = unbound_pods.ungated(gang) if gang.binding is not None else ()
+    refused = (pod for pod in waiting if scheduler_signs.is_refused(pod) and not (pod.nominated or pod.loose))
+    return [pod for pod in refused if plugin_capacity.shortage_of(ctx.known, pod)]
+
+
+def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: list[Pod], now: float) -> Step[None]:
+    """Delete pinned pods. Those that nobody would recreate get time for the other pod to end."""
+    assert gang.binding is not None
+    asked, report = ctx.machine.held[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
+    is_first_start = gang.startup.partial_since < math.inf or not gang.under_way
+    is_partial = is_first_start and len(gang.planned) - len(outrun) < asked.minimum
+    if not asked.movable:
+        deadline = gang.binding.ungated_at + ctx.patience.bind_s
+        if bound and is_partial:
+            yield WakeAt(gang, deadline) if now < deadline else GiveUp(report)
+        return
+    gang.binding = None
+    if is_partial and not (len(outrun) < len(gang.planned) and _fit_elsewhere(ctx, gang, outrun)):
+        yield GiveUp(report)
+        return
+    if is_partial:
+        gang.startup.partial_since = min(gang.startup.partial_since, now)
+    yield GiveUp(report, only=outrun)
+
+
+def _await_replacements(ctx: Context, gang: TrackedGang, bound: list[Pod], now: float) -> Step[None]:
+    """Give up the start if the replacements find no capacity after all, or do not come in time."""
+    deadline = gang.startup.partial_since + ctx.patience.bind_s
+    if now < deadline and not ctx.machine.lacks_pods(gang.key):
+        yield WakeAt(gang, deadline)
+        return
+    gang.startup.partial_since = math.inf
+    yield GiveUp(Report(gang, Topic.NOT_REPLACED, bound))
+
+
+def _rejected_at_start(planned: list[Pod], minimum: int) -> list[Pod]:
+    """Return the pods that their kubelets rejected, if too few are left and none of these is from an earlier start."""
+    rejected = sorted((pod for pod in planned if pod.rejected), key=lambda pod: pod.name)
+    left = [pod for pod in planned if not (pod.gone or pod.deleting)]
+    created = min((pod.created for pod in rejected), default="")
+    has_run = any(pod.started and pod.started < created for pod in left)
+    return rejected if 0 < len(left) < minimum and not has_run else []
+
+
+def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
+    """Return whether other nodes have capacity now for replacements of some pods."""
+    machine, holding, uids = ctx.machine, ctx.machine.held[gang.key], {pod.uid for pod in lost}
+    grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
+    kept = {rank: grant for rank, (uid, grant) in grants if uid not in uids}
+    asked = gangs.closed_to(machine.asked(holding.gang), {pod.place for pod in lost})
+    answer = machine.fill(machine.open_to(holding.gang), asked, kept)
+    return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.minimum

@@ -1,0 +1,37 @@
+"""Why pods did not get their devices from a device plugin."""
+
+from collections.abc import Sequence
+
+from scheduler.cluster import world
+from scheduler.lifecycle.views import plugin_capacity
+from scheduler.model import reasons
+from scheduler.objects import pods
+
+NAMED = 3
+"""Pods that are named."""
+
+
+def taken(shortage: plugin_capacity.Shortage) -> str:
+    """Say why a node does not have the devices that were planned."""
+    if not shortage.holders:
+        return f"node {shortage.node} has less allocatable {shortage.resource} than was planned"
+    holders = reasons.first([pod.key for pod in shortage.holders], NAMED)
+    return f"pods that Muster did not place took the {shortage.resource} of node {shortage.node} first ({holders})"
+
+
+def outrun(known: world.World, refused: Sequence[pods.Pod]) -> str:
+    """Say why pinned pods can't be bound."""
+    shortage = next(filter(None, (plugin_capacity.shortage_of(known, pod) for pod in refused)), None)
+    why = taken(shortage) if shortage else refused[0].unbound
+    return f"{why}, so {reasons.first([pod.name for pod in refused], NAMED)} can't be bound"
+
+
+def rejected(failed: Sequence[pods.Pod]) -> str:
+    """Say that kubelets did not admit some pods of a gang that was starting."""
+    return f"the kubelet of node {failed[0].node} rejected pod {failed[0].name}, and the gang can't start without it"
+
+
+def not_replaced(bound: Sequence[pods.Pod]) -> str:
+    """Say that a gang stays incomplete after some pods lost their devices."""
+    waiting = reasons.counted(len(bound), "pod is", "pods are")
+    return f"{waiting} bound, and the pods that lost their devices at the start could not be replaced"

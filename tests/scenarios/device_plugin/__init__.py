@@ -1,0 +1,1 @@
+"""Gangs on the nodes of device plugins."""

@@ -1,0 +1,170 @@
+"""Another pod takes the GPUs between plan and binding, or the kubelet rejects a pod: no half gang stays."""
+
+import asyncio
+
+import pytest
+
+from scheduler.lifecycle import patience
+from scheduler.writer import pod_writer
+from tests.scenarios.device_plugin import plugin_towns
+from tests.scenarios.device_plugin.plugin_towns import all_gated, before_binding, fleet, foreign, gang, used
+from tests.support import live, scenarios, towns, truths
+from tests.support.scenarios import count_running, last_event, nodes, nodes_of
+
+
+def outrun(town, number=1):
+    before_binding(town, number, lambda _, node: foreign(town, "thief", node, 1))
+
+
+def test_all_pods_are_deleted_at_once_where_the_gang_fits_no_more(tmp_path, monkeypatch):
+    async def play(town):
+        outrun(town)
+        town.submit(gang("train", "job", 2))
+        await asyncio.sleep(towns.END_S + 2)
+        assert sum(used(town).values()) == 1
+        assert "(default/thief), so train-" in last_event(town, "train", "GangNotBound")
+        await asyncio.sleep(60)
+        assert all_gated(town, "train", 2)
+        town.delete("pods", "thief")
+        await asyncio.sleep(30)
+        assert count_running(town, "train") == 2
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+def test_only_the_pinned_pod_is_replaced_where_another_node_is_free(tmp_path, monkeypatch):
+    async def play(town):
+        outrun(town)
+        town.submit(gang("train", "job", 2))
+        await asyncio.sleep(60)
+        assert count_running(town, "train") == 2 and town.made["train"] == 3
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3))
+
+
+@pytest.mark.parametrize("fault", ["outrun", "rejected"])
+def test_the_bound_pods_go_if_the_replacement_finds_no_node_after_all(tmp_path, monkeypatch, fault):
+    async def play(town):
+        outrun(town) if fault == "outrun" else plugin_towns.reject(town, 1, "UnexpectedAdmissionError")
+        town.submit(gang("train", "job", 2))
+        while town.made["train"] < 2 or count_running(town, "train") != 1:
+            await asyncio.sleep(0.01)
+        planned = {pod["node"] for pod in town.of(towns.RECORDS)[0]["spec"]["plan"]["pods"]}
+        (spare,) = set(nodes(town)) - planned
+        town._remade_at["train"] = asyncio.get_running_loop().time() + 10
+        await asyncio.sleep(3)
+        assert count_running(town, "train") == 1
+        foreign(town, "second-thief", spare, 1)
+        await asyncio.sleep(30)
+        assert count_running(town, "train") == 0
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3))
+
+
+@pytest.mark.parametrize("thief_ends", [True, False])
+def test_pods_that_nobody_recreates_wait_for_the_other_pod_and_then_go(tmp_path, monkeypatch, thief_ends):
+    async def play(town):
+        outrun(town)
+        town.submit(gang("train", "bare", 2))
+        await asyncio.sleep(patience.BIND_S / 2)
+        assert len(town.pods("train")) == 2
+        if thief_ends:
+            town.delete("pods", "thief")
+        await asyncio.sleep(patience.BIND_S)
+        assert count_running(town, "train") == len(town.pods("train")) == (2 if thief_ends else 0)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+@pytest.mark.parametrize("reason", ["OutOfnvidia.com/gpu", "UnexpectedAdmissionError"])
+@pytest.mark.parametrize(("kind", "size", "running"), [("job", 2, 0), ("job", 3, 2), ("bare", 3, 0)])
+def test_a_kubelet_rejects_a_pod(tmp_path, monkeypatch, reason, kind, size, running):
+    async def play(town):
+        plugin_towns.reject(town, 1, reason)
+        town.submit(gang("train", kind, 2))
+        await asyncio.sleep(40)
+        assert count_running(town, "train") == running
+        await asyncio.sleep(120)
+        assert count_running(town, "train") == (2 if kind == "job" else 0)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(size))
+
+
+def test_a_gang_that_has_run_keeps_its_pods_when_a_replacement_is_outrun(tmp_path, monkeypatch):
+    async def play(town):
+        outrun(town, 2)
+        town.submit(gang("train", "job", 2))
+        await asyncio.sleep(30)
+        stays, lost = (pod["metadata"]["name"] for pod in town.pods("train"))
+        town.delete("pods", lost)
+        await asyncio.sleep(100)
+        assert scenarios.running_pods(town) == {stays, "thief"}
+        town.delete("pods", "thief")
+        await asyncio.sleep(60)
+        assert count_running(town, "train") == 2 and stays in scenarios.running_pods(town)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+def test_a_pod_in_the_queue_of_kube_scheduler_goes_first_and_nothing_is_ungated(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(gang("ends", "bare", 2))
+        await asyncio.sleep(5)
+        town.submit(gang("train", "job", 2))
+        pod = live.on_plugin(live.pod("queued", gated=False), 1)
+        town.create("pods", pod | {"metadata": {"name": "queued", "labels": {"gang": "queued"}}})
+        town.end("ends")
+        while town.pods("ends"):
+            await asyncio.sleep(0.01)
+        await asyncio.sleep(0.5)
+        town.server.objects.bind(
+            town.target("pods", "queued", "binding"), {"target": {"name": nodes(town)[0]}}, "other"
+        )
+        await asyncio.sleep(60)
+        assert all_gated(town, "train", 2) and town.made["train"] == 2
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+@pytest.mark.parametrize("ungated", [0, 1])
+@pytest.mark.parametrize("taken", [False, True])
+def test_a_leader_dies_between_the_record_and_the_last_gate(tmp_path, monkeypatch, ungated, taken):
+    async def play(town):
+        release_all = pod_writer.PodWriter.release_all
+
+        async def die(self, whole, planned):
+            await release_all(self, whole, list(planned)[:ungated])
+            await asyncio.Event().wait()
+
+        with monkeypatch.context() as patched:
+            patched.setattr(pod_writer.PodWriter, "release_all", die)
+            town.submit(gang("train", "job", 2))
+            await asyncio.sleep(5)
+            await town.home.stop()
+        assert count_running(town, "train") == ungated
+        if taken:
+            foreign(town, "thief", next(node for node in nodes(town) if not used(town)[node]), 1)
+        await town.home.start(**town.settings)
+        await asyncio.sleep(60)
+        assert all_gated(town, "train", 2) if taken else count_running(town, "train") == 2
+        assert town.made["train"] == (4 if taken and ungated else 2)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+def test_a_replacement_that_missed_the_gate_is_counted_where_it_was_bound(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(gang("train", "job", 2))
+        await asyncio.sleep(5)
+        (spare,) = set(nodes(town)) - set(nodes_of(town, "train"))
+        monkeypatch.setattr(live, "pod", lambda *args, pod=live.pod, **notes: pod(*args, gated=False, **notes))
+        town.delete("pods", town.pods("train")[1]["metadata"]["name"])
+        await asyncio.sleep(20)
+        (late,) = (pod["metadata"]["name"] for pod in town.pods("train") if not pod["spec"].get("nodeName"))
+        town.server.objects.bind(town.target("pods", late, "binding"), {"target": {"name": spare}}, "kube-scheduler")
+        await asyncio.sleep(20)
+        held = scenarios.machine(town)
+        assert held.snapshot.free_gpus == 8 and not held.snapshot.free_mask[held.scoring.topology.row[spare]]
+        assert truths.records(town)["job-train"] == ("Running", "Running", "")
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3))
