@@ -10,7 +10,8 @@ from scheduler.cluster import fleet, mirror, world
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
-from scheduler.objects import kueue
+from scheduler.objects import kueue, pods
+from scheduler.service.offline import background_pods
 from scheduler.web.pod_rules import model_servers
 
 UNUSED = frozenset(("budgets", "resourcequotas", "inferencepools", "volumeattachments", "revisions", kueue.CHECKS))
@@ -75,6 +76,10 @@ class Listing:
     def __init__(self, options: fleet.Options = fleet.Options()) -> None:
         self.known = world.World(cast(client.Client, None), options)
         self._resources = {(each.group, each.plural): each for each in resources()}
+        self._background: pods.Pod | None = None
+        every = self._resources["", "pods"]
+        self._resources["", "pods"] = replace(every, kinds=(replace(every.kinds[0], read=self._read_pod),))
+        self.known.store.listener = self._changed
 
     def resource_of(self, api_version: str, kind: str) -> Resource | None:
         """Return the resource of an object, whatever its version; None for one that is not read."""
@@ -86,12 +91,27 @@ class Listing:
         Objects that can't be read are in `Mirror.unreadable` afterwards.
         """
         complete = [self._completed(resource, item) for item in items]
-        for kind in resource.kinds:
+        for kind in self._resources[resource.group, resource.plural].kinds:
             self.known.store.load(kind, resource.path(version), complete)
 
     def has(self, store: str) -> bool:
         """Return whether the objects of a store were listed."""
         return store in self.known.store.served
+
+    def _read_pod(self, item: JsonDict) -> pods.Pod:
+        self._background = background_pods.read(item)
+        return self._background or pods.read(item)
+
+    def _changed(self, change: mirror.Change) -> None:
+        """Index what the mirror has just read; a background pod only for selectors."""
+        if (
+            change.after is not None
+            and change.after is self._background
+            and self.known.gangs.gang_of(change.key) is None
+        ):
+            self.known.indexed.change(change)
+        else:
+            self.known.changed(change)
 
     def _completed(self, resource: Resource, item: JsonDict) -> JsonDict:
         """Return an object as it would be in a cluster in which Muster manages every namespace."""

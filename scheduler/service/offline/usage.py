@@ -1,11 +1,13 @@
 """Reports to a decision machine what the pods and claims of a listing hold. All count as foreign: none has a plan."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from scheduler.cluster import fleet, foreign_devices, foreign_usage, world
 from scheduler.gang import decision_machine, events
 from scheduler.node_rules import registry
 from scheduler.objects import pods
+from scheduler.snapshot import snapshots
 
 
 class Usage:
@@ -38,9 +40,13 @@ class Usage:
         known, foreign = self._known, self._foreign
         for claim in known.store["claims"].values():
             yield from foreign.claim(claim, False, known.live)
-        for pod in known.store["pods"].values():
-            if pod.node:
+        plain: dict[str, list[pods.Pod]] = {}
+        for pod in (pod for pod in known.store["pods"].values() if pod.node and not pod.finished):
+            if pod.claims or pod.extended or pod.mounts:
                 yield from foreign.pod(registry.with_resources(pod, known), False, known.live)
+            else:
+                plain.setdefault(pod.node, []).append(pod)
+        yield from (events.Occupied(f"pods/{node}", node, _together(there)) for node, there in plain.items())
         yield from foreign.foreign_devices(foreign_devices.missing(known, self._counted))
         yield from foreign.taints([(node, device) for node, device, _ in compiled.tainted], known.live)
         for node in sorted(compiled.closed):
@@ -49,3 +55,17 @@ class Usage:
     def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
         held = self._foreign.reported.get(f"pod/{uid}")
         return held.use.resources if held is not None else ()
+
+
+def _together(several: Sequence[pods.Pod]) -> snapshots.Grant:
+    """Return what the pods of a node without devices hold, as one grant: the machine takes as long for it as for one pod."""
+    resources = Counter[str]()
+    for name, amount in (each for pod in several for each in pod.resources):
+        resources[name] += amount
+    return snapshots.Grant(
+        0,
+        cpu_milli=sum(pod.cpu_milli for pod in several),
+        memory_mib=sum(pod.memory_mib for pod in several),
+        pods=len(several),
+        resources=tuple(sorted(resources.items())),
+    )
