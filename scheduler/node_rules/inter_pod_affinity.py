@@ -305,7 +305,7 @@ def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Itera
             continue
         if gang is not None and known.leaving.get(other.uid) == gang:
             continue
-        if other.deleting or known.gang_of(other) != gang:
+        if other.deleting or gang is None or known.gang_of(other) != gang:
             yield other
 
 

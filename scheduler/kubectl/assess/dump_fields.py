@@ -47,7 +47,7 @@ BY_STORE: Mapping[str, Fields] = {
     "namespaces": {},
     "nodes": {
         "spec": _fields("unschedulable taints"),
-        "status": _fields("allocatable declaredFeatures", conditions=_fields("type status")),
+        "status": _fields("allocatable capacity declaredFeatures", conditions=_fields("type status")),
     },
     "pods": {
         "spec": POD_SPEC,
