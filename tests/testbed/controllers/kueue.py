@@ -22,6 +22,10 @@ FRAMEWORKS = {  # integration, and its webhooks; the LeaderWorkerSet integration
     "leaderworkerset.x-k8s.io/leaderworkerset": ("leaderworkerset", "pod"),
     "pod": ("pod",),
     "deployment": ("deployment", "pod"),
+    "kubeflow.org/mpijob": ("mpijob",),
+    "kubeflow.org/pytorchjob": ("pytorchjob",),
+    "ray.io/raycluster": ("raycluster",),
+    "ray.io/rayjob": ("rayjob",),
 }
 OWN = ("clusterqueue", "cohort", "resourceflavor", "workload")
 PROBE = {"apiVersion": VERSION, "kind": "ResourceFlavor", "metadata": {"name": "webhook-probe"}}

@@ -68,8 +68,8 @@ def test_kueue_asks_only_for_the_integrations_in_use() -> None:
 
 
 def test_an_unknown_integration_is_named() -> None:
-    with pytest.raises(LookupError, match=r"ray\.io/rayjob"):
-        kueue.start(None, frameworks=["ray.io/rayjob"])  # type: ignore[arg-type]
+    with pytest.raises(LookupError, match=r"example\.com/unknown"):
+        kueue.start(None, frameworks=["example.com/unknown"])  # type: ignore[arg-type]
 
 
 @pytest.fixture
