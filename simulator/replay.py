@@ -72,7 +72,14 @@ class Aging:
     """The queue is served because of the time alone."""
 
 
-Item = Finish | Wake | Aging | faults.Incident
+@dataclass(frozen=True, slots=True)
+class Withdrawal:
+    """A job is deleted, unless it has started."""
+
+    job: int
+
+
+Item = Finish | Withdrawal | Wake | Aging | faults.Incident
 Log = Callable[[str], None]
 """Takes one line of the decision log, without its end of line."""
 
@@ -112,6 +119,10 @@ class Replay:
         Receives every event with all that follows from it, before it is carried out.
     aged_s : sequence of float
         When the queue is served though nothing has happened, as a live scheduler does by a timer.
+    incidents : sequence of (float, Incident)
+        What happens to nodes at known times, beside the faults that are drawn.
+    withdrawn_s : mapping of job name to float
+        When a job is deleted if it still waits. It counts as rejected then.
 
     Notes
     -----
@@ -132,6 +143,8 @@ class Replay:
     decided: Decided | None = None
     answered: Answered | None = None
     aged_s: Sequence[float] = ()
+    incidents: Sequence[faults.Timed] = field(default=(), kw_only=True)
+    withdrawn_s: Mapping[str, float] = field(default_factory=dict, kw_only=True)
     jobs: outcomes.Jobs = field(init=False)
     series: outcomes.Series = field(default_factory=outcomes.Series)
     machine: decision_machine.Machine = field(init=False)
@@ -165,7 +178,7 @@ class Replay:
         self._breakage = faults.Breakage(fleet, self.broken, np.random.default_rng(self.seed))
         self._reference = References(fleet, self.tiers)
         self._meter = outcomes.GpuMeter(self.trace, fleet)
-        for time, happening in faults.maintenance(fleet, self.broken):
+        for time, happening in (*faults.maintenance(fleet, self.broken), *self.incidents):
             self._schedule(time, happening)
         for time in self.aged_s:
             self._clock.add(time, clock.Rank.TICK, Aging())
@@ -259,6 +272,8 @@ class Replay:
         item = self._clock.take()
         if isinstance(item, Finish):
             self._finish(item)
+        elif isinstance(item, Withdrawal):
+            self._withdraw(item.job)
         elif isinstance(item, Wake):
             self._wakes_s = math.inf
             self._handle(events.Tick())
@@ -293,7 +308,17 @@ class Replay:
         self._queued_s[row] = self._clock.now
         self.jobs.state[row] = outcomes.State.PENDING
         self.jobs.reference_s[row] = self.trace.duration_s[row]
+        if gang.name in self.withdrawn_s:
+            self._clock.add(max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, Withdrawal(row))
         self._handle(events.GangSubmitted(gang))
+
+    def _withdraw(self, row: int) -> None:
+        if self.jobs.state[row] == outcomes.State.PENDING:
+            self.jobs.state[row] = outcomes.State.REJECTED
+            self.jobs.wait_s[row] += self._clock.now - self._queued_s[row]
+            self._done += 1
+            self._handle(events.GangCancelled(str(self.trace.names[row])))
+            self._forget(row)
 
     def _finish(self, item: Finish) -> None:
         row = item.job

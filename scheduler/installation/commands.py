@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from scheduler.common.apiserver import client
-from scheduler.installation import connections, manifests, removal
+from scheduler.installation import connections, manifests, observer_findings, removal
 from scheduler.installation.findings import Finding
 
 MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
@@ -70,6 +70,10 @@ def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificat
             click.echo(f"{MARKS[finding.verdict]}  {finding.subject:<11} {finding.observation}{remedy}")
 
     async def examine(api: client.Client) -> None:
+        if observers := await observer_findings.observers(api, namespace):
+            async for finding in observer_findings.examine(api, observers):
+                report(finding)
+            return
         installation = connections.Installation(api, namespace, service, lease, SUCCESSION_S)
         async for finding in connections.examine(installation, datetime.datetime.now(datetime.UTC)):
             report(finding)

@@ -19,7 +19,7 @@ import click
 import orjson
 import yaml
 
-from scheduler.common import scheduler_client
+from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import access, client, errors, priorities
 from scheduler.kubectl import agent_tools, approvals, records, tables, views
 from scheduler.kubectl.assess import options
@@ -401,6 +401,40 @@ def doctor(bundle: Path | None, **values: Any) -> None:
     call.write(answer, lambda paper: examinations.table(paper, answer))
     if any(finding["verdict"] == "fail" for finding in answer["findings"]):
         raise click.exceptions.Exit(FAILED)
+
+
+@group.command()
+@click.option(
+    "--from",
+    "folder",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Read a saved record instead of asking the observer.",
+)
+@click.option(
+    "--save",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Write the record into this folder too; muster-sim reads its trace.csv and fleet.json.",
+)
+@click.option("-n", "--namespace", default="", help="Namespace of the observer; that of --service without.")
+@common
+def report(folder: Path | None, save: Path | None, **values: Any) -> None:
+    """Compare what the observer recorded with a replay of the same jobs under Muster. Changes nothing.
+
+    Needs the chart's mode=observe, and the extra `sim` for the replay. See docs/observe.md.
+    """
+    from scheduler.kubectl import reports  # the other commands start sooner without it
+
+    call = Call(values)
+    if save:
+        reports.check_unused(save)
+    try:
+        files = reports.load(folder) if folder else asyncio.run(reports.fetch(call.where, call.home))
+        if save:
+            reports.save(files, save)
+        answer = reports.compare(files, folder)
+    except bad_input.BadInput as problem:
+        raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
+    call.write(answer, lambda paper: reports.table(paper, answer))
 
 
 @group.command()

@@ -8,6 +8,7 @@ from urllib import parse
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import errors
+from scheduler.installation import observer_findings
 from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
@@ -26,7 +27,9 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
         absent, changes = False, None
         with contextlib.suppress(*errors.FAILED):  # the checks of an installation report it
             absent = not where.server and await installation_preview.is_absent(api, whole.namespace)
-        if absent:
+        if observers := await observer_findings.observers(api, whole.namespace):
+            absent, findings = False, [finding async for finding in observer_findings.examine(api, observers)]
+        elif absent:
             findings, changes = await installation_preview.preview(api, whole.namespace)
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]

@@ -1,6 +1,7 @@
 """The command ``muster-scheduler``."""
 
 import asyncio
+import functools
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -11,6 +12,7 @@ from scheduler.common import bad_input, options
 from scheduler.common.apiserver import access, errors
 from scheduler.common.telemetry import logs
 from scheduler.installation import commands
+from scheduler.observer import observer_config, observers
 from scheduler.service import app, config
 
 STOPPING = (bad_input.BadInput, access.KubeconfigError, errors.ApiError, TimeoutError, OSError)
@@ -35,6 +37,15 @@ def run(**values: Any) -> None:
     validated = options.validated(config.Config, values)
     logs.to_stderr(validated.log_level)
     asyncio.run(app.main(validated))
+
+
+@group.command()
+@functools.partial(options.options, observer_config.Config)
+def observe(**values: Any) -> None:
+    """Record the cluster's GPU jobs and nodes for `kubectl muster report`, until SIGTERM. Only reads from the API server."""
+    validated = options.validated(observer_config.Config, values)
+    logs.to_stderr(validated.log_level)
+    asyncio.run(observers.main(validated))
 
 
 group.add_command(commands.doctor)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import http.client
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
@@ -200,6 +201,23 @@ class Client:
         finally:
             if self.observe is not None:
                 self.observe(method, path, status, time.perf_counter() - began)
+
+    async def websocket(self, path: str, protocol: str, **params: str) -> aiohttp.ClientWebSocketResponse:
+        """Open a WebSocket, as for a port-forward."""
+        assert self._session is not None, "the client is used outside its context"
+        try:
+            async with asyncio.timeout(self.timeout_s):
+                return await self._session.ws_connect(
+                    self.server + path,
+                    params=params,
+                    protocols=(protocol,),
+                    headers=await self._headers(),
+                    proxy=self._proxy,
+                    server_hostname=self.access.server_name or None,
+                )
+        except aiohttp.WSServerHandshakeError as error:  # aiohttp drops the body, which has the server's own words
+            reason = http.client.responses.get(error.status, "Unknown")
+            raise errors.ApiError(error.status, reason, f"no WebSocket was opened at {path}") from error
 
     async def get(self, path: str, **params: str) -> Any:
         return orjson.loads(await self.request("GET", path, params=params))

@@ -1,0 +1,105 @@
+"""What `doctor` checks in observe mode: that the observer records, and that nothing is left that waits for a scheduler."""
+
+from collections.abc import AsyncIterator, Sequence
+
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
+from scheduler.installation import connections
+from scheduler.installation.findings import Finding
+from scheduler.model import names, reasons
+from scheduler.objects import kueue
+
+NAME = "muster-observer"
+"""Of the Deployment, and the label `app.kubernetes.io/name` of its pod."""
+
+SCHEDULER = "muster-scheduler"
+
+RECORD_PORT, RECORD_PATH = 9445, "/record"
+
+
+async def pods(api: client.Client, namespace: str, name: str = NAME) -> list[JsonDict]:
+    """Return the pods of a program that have not ended and are not terminating."""
+    items, _ = await api.list(paths.of("v1", "pods", namespace), labelSelector=f"app.kubernetes.io/name={name}")
+    living = (item for item in items if (item.get("status") or {}).get("phase") not in ("Succeeded", "Failed"))
+    return [item for item in living if "deletionTimestamp" not in item["metadata"]]
+
+
+async def observers(api: client.Client, namespace: str) -> list[JsonDict]:
+    """Return the observer's pods if the installation is in observe mode. Other checks report a request that fails."""
+    try:
+        own = await pods(api, namespace)
+        return own if own and not await pods(api, namespace, SCHEDULER) else []
+    except errors.FAILED:
+        return []
+
+
+async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[Finding]:
+    """Check an installation, given its `observers`."""
+    yield of_pod(own[0])
+    yield _volume(own[0])
+    try:
+        left = [each async for each in _leftovers(api)]
+    except errors.FAILED as error:
+        yield connections.unanswered("leftovers", error, api)
+        return
+    if left:
+        yield Finding("leftovers", "fail", f"no scheduler serves {', '.join(left)}", "run muster-scheduler leave")
+    else:
+        yield Finding("leftovers", "ok", "no webhook, gate, taint or admission check of Muster is in the cluster")
+
+
+def of_pod(pod: JsonObject) -> Finding:
+    """Return whether the observer records, or why not."""
+    name, status = pod["metadata"]["name"], pod.get("status") or {}
+    conditions = {each["type"]: each for each in status.get("conditions") or ()}
+    if (conditions.get("Ready") or {}).get("status") == "True":
+        return Finding("observer", "ok", f"{name} is recording")
+    if (scheduled := conditions.get("PodScheduled") or {}).get("status") == "False":
+        remedy = "see record.storageClass, scheduler.nodeSelector and scheduler.tolerations in the chart's values"
+        return Finding("observer", "fail", f"{name} has no node: {scheduled.get('message', '')}", remedy)
+    logs = f"kubectl -n {pod['metadata']['namespace']} logs {name}"
+    for container in status.get("containerStatuses") or ():
+        state = container.get("state") or {}
+        if ended := state.get("terminated") or (container.get("lastState") or {}).get("terminated"):
+            last_lines = (ended.get("message") or ended.get("reason") or "").strip().splitlines()[-1:]
+            return Finding("observer", "fail", f"{name} has exited: {''.join(last_lines)}", logs)
+        if waiting := state.get("waiting"):
+            why = f"{waiting.get('reason', '')} {waiting.get('message', '')}".strip()
+            return Finding(
+                "observer", "fail", f"{name} has not started: {why}", logs.replace("logs", "describe pod", 1)
+            )
+    return Finding("observer", "fail", f"{name} is not ready", logs)
+
+
+def _volume(pod: JsonObject) -> Finding:
+    volumes = (volume for volume in pod["spec"].get("volumes") or () if volume["name"] == "record")
+    if claim := next(volumes, {}).get("persistentVolumeClaim"):
+        return Finding("record", "ok", f"in the PersistentVolumeClaim {claim['claimName']}")
+    remedy = "set record.storageClass or record.existingClaim, or keep a copy: kubectl muster report --save FOLDER"
+    return Finding("record", "warn", "in an emptyDir, which is lost with the pod", remedy)
+
+
+async def _leftovers(api: client.Client) -> AsyncIterator[str]:
+    """Yield what a change of the mode without the chart's hook leaves behind, as `helm rollback` does."""
+    if await errors.ignore_not_found(
+        api.get(paths.of(paths.ADMISSION, "mutatingwebhookconfigurations", name=SCHEDULER))
+    ):
+        yield f"the webhook {SCHEDULER}"
+
+    def gated(item: JsonDict) -> bool | None:
+        return {"name": names.GATE} in (item["spec"].get("schedulingGates") or ()) or None
+
+    waiting, _ = await api.projected(paths.of("v1", "pods"), gated, fieldSelector="spec.nodeName=")
+    if waiting:
+        yield f"{reasons.counted(len(waiting), 'pod')} with the gate {names.GATE}"
+    for rule in await _listed(api, paths.of(paths.RESOURCE, "devicetaintrules")):
+        if rule["spec"]["taint"]["key"] == names.OWNED:
+            yield f"the DeviceTaintRule {rule['metadata']['name']}"
+    for check in await _listed(api, paths.of(f"{kueue.GROUP}/{kueue.VERSIONS[0]}", kueue.CHECKS)):
+        if check["metadata"]["name"] == "muster-placement":
+            yield "the AdmissionCheck muster-placement"
+
+
+async def _listed(api: client.Client, path: str) -> list[JsonDict]:
+    listed = await errors.ignore_not_found(api.list(path))
+    return listed[0] if listed else []

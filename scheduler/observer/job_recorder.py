@@ -1,0 +1,292 @@
+"""Follows pods and Kueue's Workloads into jobs. It reads the mirror and changes a record's state, and does no I/O.
+
+Times are those that the API objects state, so a job that began or ended while the observer was down is recorded as any
+other if its pods still exist. Only the removal of a gate and the deletion of a running pod leave no time.
+"""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from scheduler.cluster import mirror, world
+from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.objects import kueue, pods
+from scheduler.observer import job_shapes, records
+from scheduler.workloads import identities, observed_gangs
+
+SPARE_RUNS = 64
+"""A job with more runs than this and twice its pods has them joined by node: its row stays bounded."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """The time of an update, and of the one before. With `after_gap`, nobody watched between them."""
+
+    now: int
+    before: int
+    after_gap: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Queueing:
+    """The latest stay of a Workload in Kueue's queue; `admitted_s` is 0 while it lasts."""
+
+    identity: observed_gangs.Identity
+    workload: kueue.Workload
+    since_s: int
+    admitted_s: int
+
+    @property
+    def is_live(self) -> bool:
+        return self.workload.active and not self.workload.deleting and "Finished" not in self.workload.true
+
+
+class JobRecorder:
+    """Keeps `state.jobs` up to date, and collects the jobs that end in `ended`.
+
+    Attributes
+    ----------
+    failed_at : dict of UID to str
+        When the containers of failed pods ended, which the mirror does not keep.
+    """
+
+    def __init__(self, known: world.World, state: records.State) -> None:
+        self._known, self._state = known, state
+        self.shapes = job_shapes.JobShapes(known)
+        self.ended: list[records.Job] = []
+        self.failed_at: dict[str, str] = {}
+        self._job_of = {uid: job for job in state.jobs.values() for uid in job.pods}
+        self._latest = {job.gang: job for job in state.jobs.values()}
+        self._queueing: dict[str, _Queueing] = {}
+        self._queueing_gang: dict[mirror.Key, str] = {}
+        self._moved_workloads: set[mirror.Key] = set()
+        self._touched = dict(state.jobs)
+
+    def changed(self, change: mirror.Change) -> None:
+        """Take note of a change of the mirror."""
+        if change.kind in (kueue.WORKLOADS, "workloads.raw"):
+            self._moved_workloads.add(change.key)
+
+    def update(self, moment: Moment) -> None:
+        """Take in all that has changed since the last update."""
+        known, state = self._known, self._state
+        moved, known.moved_pods = known.moved_pods, {}
+        dirty, known.gangs.dirty = known.gangs.dirty, {}
+        if not state.observed:  # what ended before the record began is no part of it
+            state.finished_pods |= {uid for uid, pod in moved.items() if pod.finished}
+        if moment.after_gap:
+            state.finished_pods &= known.by_uid.keys()
+        queued = self._read_workloads()
+        for uid in [*self._job_of] if moment.after_gap else moved.keys() & self._job_of.keys():
+            self._follow(self._job_of[uid], uid, known.pod_of(uid) or moved.get(uid), moment)
+        for uid, pod in moved.items():
+            if uid not in known.by_uid:
+                state.finished_pods.discard(uid)
+                self.failed_at.pop(uid, None)
+            elif (pod.claims or pod.extended) and (identity := known.gang_of(pod)):
+                dirty[identity.key] = identity
+        for _, identity in sorted(dirty.items()):
+            self._read_gang(identity, moment)
+        self._settle(queued, moment)
+        if moment.after_gap:
+            present = {each.workload.uid for each in self._queueing.values()}
+            state.admissions = {uid: time for uid, time in state.admissions.items() if uid in present}
+
+    def _read_workloads(self) -> set[str]:
+        """Index the Workloads that have changed, and return the keys of their gangs."""
+        store, changed = self._known.store, set()
+        for key in sorted(self._moved_workloads):
+            gang = self._queueing_gang.pop(key, "")
+            item, workload = store["workloads.raw"].get(key), store[kueue.WORKLOADS].get(key)
+            if (before := self._queueing.get(gang)) and before.workload.name == key[1]:
+                changed.add(gang)
+                if workload is None or workload.uid != before.workload.uid:
+                    self._state.admissions.pop(self._queueing.pop(gang).workload.uid, None)
+            if item and workload and (identity := identities.of_workload(item)):
+                self._queueing_gang[key] = identity.key
+                queueing, other = _queueing(identity, workload, item), self._queueing.get(identity.key)
+                if other is None or other.workload.uid == workload.uid or other.since_s <= queueing.since_s:
+                    self._queueing[identity.key] = queueing
+                    changed.add(identity.key)
+        self._moved_workloads.clear()
+        return changed
+
+    def _read_gang(self, identity: observed_gangs.Identity, moment: Moment) -> None:
+        """Add the new pods of a gang to its jobs, and read the shape of those that have not started."""
+        every = (pod for pod in self._known.gangs.members(identity.key) if pod.uid not in self._state.finished_pods)
+        unstarted = [pod for pod in every if not (pod.uid in self._job_of and self._job_of[pod.uid].last_start_s)]
+        members = sorted(filter(self.shapes.device_request, unstarted), key=lambda pod: (pod.created, pod.name))
+        if not members:
+            return
+        stages = {stage.identity.key: stage for stage in self.shapes.stages(identity)}
+        stage_of = {member.pod.uid: key for key, stage in stages.items() for member in stage.members}
+        by_job: dict[str, list[pods.Pod]] = defaultdict(list)
+        for pod in members:
+            job = self._join(stage_of.get(pod.uid, identity.key), pod, moment)
+            by_job[job.name].append(pod)
+        for name, own in by_job.items():
+            job = self._touched[name] = self._state.jobs[name]
+            if job.last_start_s:
+                continue
+            # An operator's gang shrinks as its pods succeed, so its first shape stands.
+            stage, intact = stages.get(job.gang), not any(run.end_s for run in job.runs)
+            if shape := self.shapes.of_stage(stage) if stage and intact else None:
+                job.shape = shape
+            elif len(own) > job.shape.pods:
+                job.shape = self.shapes.of_pods(identity, own)
+
+    def _join(self, gang: str, pod: pods.Pod, moment: Moment) -> records.Job:
+        """Return the job of a pod, which is a new one if the gang's former pods have all ended or are terminating."""
+        if (job := self._job_of.get(pod.uid)) is not None:
+            if job.gang == gang or job.pods[pod.uid] >= 0:
+                return job
+            self._leave(job, pod.uid)  # a PodGroup that came later has made it a member of another gang
+        created_s = _seconds(pod.created) or moment.now
+        job = self._latest.get(gang)
+        if job is None or (job.end_s <= created_s and not pod.deleting and self._is_over(job)):
+            job = self._open(gang, created_s)
+        self._job_of[pod.uid] = job
+        job.pods[pod.uid] = records.PENDING
+        job.submit_s = min(job.submit_s, created_s)
+        _ready(job, created_s)
+        self._follow(job, pod.uid, pod, moment)
+        return job
+
+    def _is_over(self, job: records.Job) -> bool:
+        living = (pod for pod in map(self._known.pod_of, job.pods) if pod and not pod.deleting)
+        return bool(job.pods or job.end_s) and not any(living)
+
+    def _leave(self, job: records.Job, uid: str) -> None:
+        del job.pods[uid], self._job_of[uid]
+        if not (job.pods or job.runs):
+            self._forget(job)
+
+    def _open(self, gang: str, submit_s: int) -> records.Job:
+        self._state.numbered += 1
+        job = records.Job(f"{gang}#{self._state.numbered}", gang, submit_s)
+        self._state.jobs[job.name] = self._latest[gang] = self._touched[job.name] = job
+        return job
+
+    def _forget(self, job: records.Job) -> None:
+        del self._state.jobs[job.name]
+        self._touched.pop(job.name, None)
+        if self._latest.get(job.gang) is job:
+            del self._latest[job.gang]
+
+    def _follow(self, job: records.Job, uid: str, pod: pods.Pod | None, moment: Moment) -> None:
+        """Take the state of a pod; of one that is gone its last state, or None if that was not seen."""
+        self._touched[job.name] = job
+        exists = uid in self._known.by_uid
+        if pod is not None and job.pods[uid] < 0:
+            if job.pods[uid] == records.GATED and not pod.gates:
+                _ready(job, moment.now)
+            job.pods[uid] = records.GATED if pod.gates else records.PENDING
+            if pod.node and not pod.rejected and (request := self.shapes.device_request(pod)):
+                start_s = _seconds(pod.started) or moment.now
+                job.pods[uid] = _add_run(job, records.PodRun(pod.node, job_shapes.whole_gpus(request), start_s))
+        if exists and pod is not None and not pod.finished:
+            return
+        stated_s = _seconds(pod.ended or self.failed_at.get(uid, "")) if pod else 0
+        end_s = stated_s or (moment.before if moment.after_gap else moment.now)
+        job.estimated |= moment.after_gap and not stated_s
+        del self._job_of[uid]
+        if (index := job.pods.pop(uid)) >= 0:
+            run = job.runs[index]
+            run.end_s = end_s = max(end_s, run.start_s)
+            run.succeeded = pod is not None and pod.phase == "Succeeded" and not pod.deleting
+        job.end_s = max(job.end_s, end_s)
+        if exists:
+            self._state.finished_pods.add(uid)
+
+    def _settle(self, queued: set[str], moment: Moment) -> None:
+        """Bring the jobs that were touched up to date, end those without pods, and open those that Kueue suspends."""
+        self._touched |= {self._latest[gang].name: self._latest[gang] for gang in queued & self._latest.keys()}
+        former_ends: dict[str, int] = {}
+        for job in sorted(self._touched.values(), key=lambda job: job.submit_s):
+            queueing = self._queueing.get(job.gang)
+            if queueing and queueing.admitted_s and not job.last_start_s:
+                self._admit(job, queueing)
+            _note_start(job)
+            awaits_pods = not job.end_s and queueing is not None and queueing.is_live
+            if not (job.pods or awaits_pods):
+                job.estimated |= moment.after_gap and not job.end_s
+                job.end_s = job.end_s or (moment.before if moment.after_gap else moment.now)
+                former_ends[job.gang] = job.end_s
+                self._forget(job)
+                self.ended.append(job)
+        for gang in sorted(queued | former_ends.keys()):
+            self._suspend(gang, former_ends.get(gang, 0))
+        self._touched.clear()
+
+    def _admit(self, job: records.Job, queueing: _Queueing) -> None:
+        """Add the time in Kueue's queue to the first job after an admission."""
+        uid = queueing.workload.uid
+        is_earlier = not job.pods and 0 < job.end_s < queueing.admitted_s
+        if not is_earlier and self._state.admissions.get(uid) != queueing.admitted_s:
+            self._state.admissions[uid] = queueing.admitted_s
+            if job.submit_s >= queueing.admitted_s:  # it was first seen by its pods
+                job.submit_s = queueing.since_s
+            _ready(job, queueing.admitted_s)
+
+    def _suspend(self, gang: str, former_end_s: int) -> None:
+        """Open a job for a Workload that waits without pods."""
+        queueing = self._queueing.get(gang)
+        if queueing is None or gang in self._latest or queueing.admitted_s or queueing.workload.of_plain_pods:
+            return
+        if queueing.is_live and (shape := self.shapes.of_workload(queueing.identity, queueing.workload)):
+            self._open(gang, max(queueing.since_s, former_end_s)).shape = shape
+
+
+def _queueing(identity: observed_gangs.Identity, workload: kueue.Workload, item: JsonObject) -> _Queueing:
+    conditions = (item.get("status") or {}).get("conditions") or ()
+    true = {
+        each["type"]: _seconds(each.get("lastTransitionTime") or "") for each in conditions if each["status"] == "True"
+    }
+    created_s = _seconds(item["metadata"].get("creationTimestamp") or "")
+    admitted_s = 0 if "Evicted" in true else true.get("Admitted", 0)
+    return _Queueing(identity, workload, max(created_s, true.get("Evicted", 0), true.get("Requeued", 0)), admitted_s)
+
+
+def _ready(job: records.Job, time_s: int) -> None:
+    """Take note that a pod of a job could not be scheduled before a time."""
+    if not job.last_start_s:
+        job.ready_s = max(job.ready_s, time_s)
+
+
+def _add_run(job: records.Job, run: records.PodRun) -> int:
+    """Return the index of a new run; in a long list it continues the latest one that has ended on its node."""
+    if len(job.runs) >= SPARE_RUNS + 2 * job.shape.pods:
+        alike = [
+            at for at, each in enumerate(job.runs) if each.end_s and (each.node, each.gpus) == (run.node, run.gpus)
+        ]
+        if alike:
+            index = max(alike, key=lambda at: job.runs[at].end_s)
+            job.runs[index].end_s = 0
+            return index
+    job.runs.append(run)
+    return len(job.runs) - 1
+
+
+def _note_start(job: records.Job) -> None:
+    """Set from when on a job could be scheduled, and when enough of its pods ran together."""
+    if job.last_start_s or not job.shape.pods:
+        return
+    job.last_start_s = _first_time_with(job.runs, job.shape.needed)
+    ungated = sum(place != records.GATED for place in job.pods.values())
+    if job.last_start_s or job.queued_s or ungated >= job.shape.needed:
+        job.queued_s = max(job.submit_s, min(job.ready_s, job.last_start_s or job.ready_s))
+
+
+def _first_time_with(runs: Sequence[records.PodRun], count: int) -> int:
+    """Return when so many pods first ran at once; 0 for never."""
+    ends: Iterable[tuple[float, int]] = ((max(run.end_s, run.start_s + 0.5), -1) for run in runs if run.end_s)
+    steps = sorted((*((run.start_s, 1) for run in runs), *ends))
+    running = itertools.accumulate(step for _, step in steps)
+    return next((int(time) for (time, _), at_once in zip(steps, running, strict=True) if at_once >= count), 0)
+
+
+def _seconds(stamp: str) -> int:
+    """Return a time of the API; 0 for none, and for the start of the epoch, which runtimes give for an unknown one."""
+    return max(0, int(timestamps.seconds(stamp))) if stamp else 0

@@ -1,0 +1,130 @@
+"""What recorded jobs ask for. The operators say which pods are a gang; the trace gets what a replay can use of it."""
+
+import contextlib
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.claims import pod_requests
+from scheduler.cluster import world
+from scheduler.lifecycle.views import gang_views, workload_priorities
+from scheduler.model import annotations, gangs, levels, node_admission, plugin_resources, requests
+from scheduler.objects import kueue, pods
+from scheduler.observer import records
+from scheduler.workloads import observed_gangs, outlines, recognition, roles
+
+
+def whole_gpus(request: requests.PodRequest) -> int:
+    """Return the GPUs of a pod, 0 for partitions and shares."""
+    return request.gpus if request.kind is requests.RequestKind.WHOLE else 0
+
+
+class JobShapes:
+    """Reads pods and gangs of the mirror. `spellings` are those of the fleet's levels."""
+
+    def __init__(self, known: world.World) -> None:
+        self._known, self._view = known, gang_views.GangView(known)
+        self._priorities = workload_priorities.WorkloadPriorities(known)
+        known.listeners.append(self._priorities.take)
+        self.spellings: Mapping[str, str] = {}
+
+    def request(self, pod: pods.Pod) -> requests.PodRequest:
+        """Return the devices, CPU and memory of a pod.
+
+        Raises
+        ------
+        ValueError
+            Its claims are unknown, or can't be read.
+        """
+        plain = requests.PodRequest(pod.cpu_milli, pod.memory_mib)
+        match plugin_resources.accelerators(pod.extended):
+            case [(resource, count)] if resource in plugin_resources.WHOLE:
+                return replace(plain, gpus=count)
+            case [(resource, count)] if resource.startswith(plugin_resources.MIG):
+                return replace(plain, gpus=count, mig=resource.removeprefix(plugin_resources.MIG))
+            case [_, *_] as others:
+                return replace(plain, accelerators=tuple(others))
+        if not (pod.claims or pod.extended):
+            return plain
+        specs = pod_requests.asked(pod, self._known.store["claims"], self._known.store["templates"])
+        asked = pod_requests.of(pod, specs, self._known.device_classes(), self._known.live)
+        if asked.gpu_parts and asked.kind is requests.RequestKind.SHARE:
+            plain = replace(plain, gpus=asked.gpus, gpu_parts=asked.gpu_parts)
+        return replace(
+            plain, gpus=asked.gpus, gpu_milli=asked.gpu_milli, mig=asked.mig, accelerators=asked.accelerators
+        )
+
+    def device_request(self, pod: pods.Pod) -> requests.PodRequest | None:
+        """Return the request of a pod that is known to ask for accelerators; None for any other."""
+        with contextlib.suppress(ValueError):  # its gang is evaluated again when its claims or their devices come
+            if (pod.claims or pod.extended) and roles.has_devices(request := self.request(pod)):
+                return request
+        return None
+
+    def stages(self, identity: observed_gangs.Identity) -> Sequence[observed_gangs.ObservedGang]:
+        """Return the gangs of an identity."""
+        members = self._known.gangs.members(identity.key)
+        return recognition.recognize(identity, members, self._view.objects, self.request)
+
+    def of_stage(self, stage: observed_gangs.ObservedGang) -> records.Shape | None:
+        """Return the shape of a gang; None if its operator can't tell it, as when all its pods have finished."""
+        gang = self._priorities.apply(stage).gang
+        if gang is None or not all(roles.has_devices(role.request) for role in gang.roles):
+            return None
+
+        def recorded(role: gangs.Role) -> gangs.Role:
+            nodes = _nodes(member.pod for member in stage.members if member.role == role.name)
+            chosen = nodes.without((levels.HOSTNAME,)) if stage.within else nodes  # Kueue's choice, not the user's
+            return replace(role, request=replace(role.request, nodes=chosen), places=(), followers=None)
+
+        return self._shape(replace(gang, roles=tuple(map(recorded, gang.roles))))
+
+    def of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> records.Shape:
+        """Return the shape of the pods of a gang that its operator can't read; all have a `device_request`."""
+        owner = outlines.annotations(self._view.owner(identity))
+        return self._of_templates(identity, [(pod, 1) for pod in members], owner)
+
+    def of_workload(self, identity: observed_gangs.Identity, workload: kueue.Workload) -> records.Shape | None:
+        """Return the shape of a job that Kueue keeps suspended; None if it asks for no accelerators."""
+        counts = [(each.template, each.count) for each in workload.podsets if each.count]
+        counts = [(template, count) for template, count in counts if self.device_request(template)]
+        owner = outlines.annotations(self._view.owner(identity))
+        return self._of_templates(identity, counts, owner, workload.priority) if counts else None
+
+    def _of_templates(
+        self,
+        identity: observed_gangs.Identity,
+        counts: Sequence[tuple[pods.Pod, int]],
+        owner: Mapping[str, str],
+        priority: int | None = None,
+    ) -> records.Shape:
+        first, nodes = counts[0][0], _nodes(pod for pod, _ in counts)
+        sizes = Counter[requests.PodRequest]()
+        for pod, count in counts:
+            sizes[replace(self.request(pod), nodes=nodes)] += count
+        declared = annotations.GangAnnotations()
+        with contextlib.suppress(ValueError):  # the job runs all the same: nobody reads them but Muster
+            declared = annotations.read({**first.annotations, **owner}, identity.where, whole=False)
+        gang = gangs.Gang(
+            identity.key,
+            tuple(gangs.Role(f"pods-{index}", count, request) for index, (request, count) in enumerate(sizes.items())),
+            tenant=self._view.tenant(observed_gangs.ObservedGang(identity, pods.Owner(), None, _alone(first))),
+            priority=first.priority if priority is None else priority,
+            constraint=gangs.TopologyConstraint(declared.required, declared.preferred),
+            expected_s=declared.expected_s,
+        )
+        return self._shape(gang)
+
+    def _shape(self, gang: gangs.Gang) -> records.Shape:
+        return records.shape_of(gang_views.spelled(gang, self.spellings))
+
+
+def _alone(pod: pods.Pod) -> tuple[observed_gangs.Member]:
+    return (observed_gangs.Member(0, "", 0, pod),)
+
+
+def _nodes(members: Iterable[pods.Pod]) -> node_admission.Admission:
+    """Return what all of some pods require of their nodes, without the tolerations that every pod gets."""
+    shared = node_admission.common([pod.nodes for pod in members] or [node_admission.Admission()])
+    own = tuple(each for each in shared.tolerations if not each.key.startswith(node_admission.LIFECYCLE))
+    return replace(shared.written, tolerations=own)

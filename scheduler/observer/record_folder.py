@@ -1,0 +1,120 @@
+"""A record on its volume. After a kill at any write it opens as of its last commit, or of the one that was being made."""
+
+import csv
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from scheduler.common import files
+from scheduler.observer import records
+
+INTERVAL_BYTES = 24
+"""Of an interval in the state."""
+
+END = records.COLUMNS.index("end_s")
+
+
+class RecordFolder:
+    """Opens or creates a record. The caller changes `state` and `nodes`, and commits them.
+
+    Attributes
+    ----------
+    nodes : dict of name to list of bytes
+        The objects of the fleet in JSON: each Node, followed by its ResourceSlices.
+
+    Raises
+    ------
+    RecordError, OSError
+    """
+
+    def __init__(self, folder: Path, limit_bytes: int) -> None:
+        self._folder, self._limit_bytes = folder, limit_bytes
+        self._trace = folder / records.TRACE
+        self.nodes: dict[str, list[bytes]] = {}
+        if (folder / records.STATE).exists():
+            self.state = records.read_state((folder / records.STATE).read_bytes(), str(folder / records.STATE))
+            self._reopen()
+        else:
+            self.state = records.State(records.VERSION)
+            self._create()
+        self._written = dict(self.nodes)
+
+    def _create(self) -> None:
+        if self._trace.exists() and self._trace.read_bytes() != records.HEADER:
+            problem = f"there is a {records.TRACE}, but no {records.STATE}"
+            raise records.RecordError(problem, file=str(self._folder), remedy="name an empty folder")
+        files.replace(self._trace, records.HEADER)
+        files.replace(self._folder / records.FLEET, records.dump(()))
+        self._write_state()
+
+    def _reopen(self) -> None:
+        if self.state.exported_jobs is not None:
+            problem = "this record is an export, which can't be continued"
+            raise records.RecordError(problem, file=str(self._folder), remedy="name an empty folder")
+        os.truncate(self._trace, len(records.committed(self._trace.read_bytes(), self.state, str(self._trace))))
+        path = self._folder / records.FLEET
+        try:
+            for item in msgspec.json.decode(path.read_bytes())["items"]:
+                node = item["spec"].get("nodeName") or item["metadata"]["name"]
+                if node in self.state.nodes:
+                    self.nodes.setdefault(node, []).append(msgspec.json.encode(item))
+        except (msgspec.DecodeError, KeyError, TypeError) as error:
+            remedy = "move the folder away to start a new record"
+            raise records.RecordError(f"not a dump of nodes: {error}", file=str(path), remedy=remedy) from error
+
+    def commit(self, ended: Sequence[records.Job]) -> None:
+        """Write the fleet, the jobs that have ended since the last commit, and last the state that commits both."""
+        if self.nodes != self._written:
+            files.replace(self._folder / records.FLEET, self._fleet())
+            self._written = dict(self.nodes)
+        if ended:
+            descriptor = os.open(self._trace, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
+            try:
+                files.write_all(descriptor, records.rows(ended))
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
+            self.state.last_job = ended[-1].name
+        self._write_state()
+        if self._history_bytes() > self._limit_bytes:
+            self._trim()
+
+    def export(self) -> records.Files:
+        """Return the files with all jobs in the trace; call it after a commit."""
+        state, trace = records.exported(self.state, self._trace.read_bytes())
+        return {records.TRACE: trace, records.FLEET: self._fleet(), records.STATE: msgspec.json.encode(state)}
+
+    def _fleet(self) -> bytes:
+        return records.dump([item for _, items in sorted(self.nodes.items()) for item in items])
+
+    def _write_state(self) -> None:
+        files.replace(self._folder / records.STATE, msgspec.json.encode(self.state))
+
+    def _history_bytes(self) -> int:
+        """Return the size of what grows with time. Present nodes and jobs are bounded by the cluster."""
+        histories = self.state.nodes
+        gone = sum(len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items)
+        intervals = len(self.state.observed) + sum(len(history.in_service) for history in histories.values())
+        return self._trace.stat().st_size + gone + INTERVAL_BYTES * intervals
+
+    def _trim(self) -> None:
+        """Drop the oldest quarter of the time. The state goes first: readers ignore what ended before its beginning."""
+        state = self.state
+        began_s = (3 * state.observed[0][0] + state.observed[-1][1]) // 4
+        state.observed = [(max(start, began_s), end) for start, end in state.observed if end >= began_s]
+        state.nodes = {name: each for name, each in state.nodes.items() if not 0 < each.gone_s < began_s}
+        for history in state.nodes.values():
+            history.in_service = [(start, end) for start, end in history.in_service if not 0 < end < began_s]
+        state.trimmed = True
+        self._write_state()
+        self.nodes = {name: items for name, items in self.nodes.items() if name in state.nodes}
+        lines = self._trace.read_bytes().splitlines(keepends=True)[1:]
+        recent = [line for line in lines[:-1] if _end_s(line) >= began_s]
+        files.replace(self._trace, b"".join((records.HEADER, *recent, *lines[-1:])))  # the state names the last row
+
+
+def _end_s(line: bytes) -> int:
+    csv.field_size_limit(max(csv.field_size_limit(), len(line)))  # the pods of a large gang are one cell
+    return int(next(csv.reader([line.decode()]))[END])

@@ -1,0 +1,83 @@
+"""The scheduler's mirror, cut down to what a record needs, and the recorders that read it."""
+
+from dataclasses import replace
+
+from scheduler import policies
+from scheduler.cluster import fleet, mirror, world
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.objects import kueue, pods
+from scheduler.observer import job_recorder, node_recorder, record_folder
+from scheduler.workloads import operators
+
+DRA = ("claims", "templates", "classes", "slices")
+STORES = (*DRA, "nodes", "namespaces", "pods", "statefulsets", "priorityclasses", "topologies")
+KUEUE = (kueue.WORKLOADS, "workloads.raw")
+"""With those of the operators, all that is watched. A test compares the chart's ClusterRole with them."""
+
+GAP_S = 30
+"""So long without an update is a gap in the record. After a shorter interruption the watches catch up soon enough."""
+
+
+class Recorder:
+    """Records a cluster into a folder. The caller runs `known.store`, and calls `update` while it is in sync."""
+
+    def __init__(self, api: client.Client, record: record_folder.RecordFolder, options: fleet.Options) -> None:
+        self.record = record
+        self.known = world.World(api, options)
+        self._jobs = job_recorder.JobRecorder(self.known, record.state)
+        self._nodes = node_recorder.NodeRecorder(self.known, record)
+        self.known.listeners += [self._jobs.changed, self._nodes.changed]
+        self.known.store.kinds = self._kinds()
+        self._policy = policies.load(policies.DEFAULT)
+        self._restarted = True
+
+    def _kinds(self) -> tuple[mirror.Kind, ...]:
+        wanted = {*STORES, *KUEUE, *operators.registry().stores}
+        kinds = {kind.name: kind for kind in self.known.store.kinds if kind.name in wanted}
+        kinds |= {name: replace(kinds[name], required=False) for name in DRA}  # device plugins need none of them
+        kinds["pods"] = replace(kinds["pods"], read=self._read_pod)
+        raw = replace(kinds["slices"], name=node_recorder.RAW_SLICES, read=node_recorder.read_slice)
+        return (*kinds.values(), raw)
+
+    def _read_pod(self, item: JsonDict) -> pods.Pod:
+        pod = pods.read(item)
+        if pod.phase == "Failed" and (pod.claims or pod.extended):
+            states = (each.get("state") or {} for each in item["status"].get("containerStatuses") or ())
+            ends = ((state.get("terminated") or {}).get("finishedAt") or "" for state in states)
+            self._jobs.failed_at[pod.uid] = max(ends, default="")
+        return pod
+
+    def update(self, now: int) -> None:
+        """Take in what has changed since the last update."""
+        known, observed = self.known, self.record.state.observed
+        before = observed[-1][1] if observed else now
+        now = max(now, before)
+        moment = job_recorder.Moment(now, before, self._restarted or now - before > GAP_S)
+        known.store.catch_up()
+        if known.fleet_changed or self._nodes.touched:
+            known.fleet_changed = False
+            compiled = known.compile(self._policy)
+            self._jobs.shapes.spellings = compiled.spellings
+            self._nodes.update(compiled, moment)
+        self._jobs.update(moment)
+        for unread in (
+            known.moved_claims,
+            known.moved_pools,
+            known.gangs.starting,
+        ):  # the control loop would empty them
+            unread.clear()
+        observed.append((now if moment.after_gap else observed.pop()[0], now))
+        self._restarted = False
+
+    def commit(self) -> None:
+        """Write the record as of the last update.
+
+        Raises
+        ------
+        OSError
+            The process has to end: only reopening the folder undoes a part of a commit.
+        """
+        if not self._restarted:
+            self.record.commit(self._jobs.ended)
+            self._jobs.ended.clear()

@@ -1,0 +1,86 @@
+"""What a report rests on, in sentences with the counts of this record."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from simulator.observed import arrivals, figures, histories, replays
+from simulator.observed.arrivals import Treatment
+from simulator.report import units
+
+NOT_COMPARED = {
+    Treatment.RUNNING_AT_START: "running when the record began",
+    Treatment.NEVER_QUEUED: "never reached the scheduler whole (suspended, gated or short of pods)",
+    Treatment.NOT_WHOLE_GPUS: "on partitions, time slices or other accelerators",
+    Treatment.NO_GANG: "grew, or had pods succeed before the others started",
+    Treatment.REFUSED: "can't fit on the recorded nodes as they ask, so Muster would refuse them",
+}
+
+ALWAYS = (
+    "Run times are as recorded, on the same GPU model: a better placement makes no job faster. The replay knows only the "
+    "run times that jobs declare and those of jobs that have ended.",
+    "The replay has Muster's default settings and preempts nothing. It does not know quotas, pod affinity, volumes, the "
+    "domains that Kueue assigns, or pods without GPUs. A quota that held a job while the GPUs were full too is not detected.",
+)
+
+
+def of(
+    history: histories.History,
+    by_treatment: Mapping[Treatment, Sequence[histories.Job]],
+    arrived: Sequence[arrivals.Arrival],
+    compared: figures.Comparison,
+) -> Iterator[str]:
+    """Yield the assumptions that apply."""
+    if arrived:
+        yield from ALWAYS
+        yield from _waits(arrived)
+        yield from _ends([each.job for each in arrived])
+        if not compared.rack_level:
+            yield "The nodes have no topology labels, so racks are unknown (docs/topology.md)."
+    for treatment, why in NOT_COMPARED.items():
+        if own := by_treatment.get(treatment):
+            named = units.listing([job.gang.name for job in own], 1)
+            yield f"Not compared, and the same on both sides: {units.counted(len(own), 'job')}, {why}: {named}."
+    yield from _record(history)
+
+
+def _waits(arrived: Sequence[arrivals.Arrival]) -> Iterator[str]:
+    latency = units.duration(arrivals.usual_latency_s([each.job for each in arrived]))
+    yield f"Waits of up to {arrivals.STARTUP_S} s count as start-up latency on both sides. It is usually {latency} here."
+    before = [each.job.queued_s - each.job.submit_s for each in arrived]
+    if long := [seconds for seconds in before if seconds > arrivals.STARTUP_S]:
+        yield (
+            f"Waits begin when a job's pods can be scheduled. Before that, {units.counted(len(long), 'job')} spent a mean "
+            f"of {units.duration(sum(long) / len(long))} suspended in Kueue, gated or short of pods, as they would under Muster."
+        )
+    if held := sum(each.held for each in arrived):
+        yield (
+            f"{units.counted(held, 'job')} waited although enough GPUs were free, perhaps for a quota or a constraint. "
+            "That part of the wait is kept under Muster."
+        )
+
+
+def _ends(compared: Sequence[histories.Job]) -> Iterator[str]:
+    if running := sum(job.state == "running" for job in compared):
+        yield f"Still running at the end, and so in the replay: {units.counted(running, 'job')}."
+    if never := [job for job in compared if not job.start_s]:
+        waiting, assumed = sum(job.state != "ended" for job in never), units.duration(replays.assumed_run_s(compared))
+        yield (
+            f"Never started whole: {units.counted(len(never), 'job')} ({waiting} still waiting at the end). The wait counts "
+            f"until the deletion or the end; the replay assumes the median run time, {assumed}."
+        )
+
+
+def _record(history: histories.History) -> Iterator[str]:
+    whole = [(history.began_s, history.ended_s)]
+    if changing := sum(intervals != whole for intervals in history.in_service.values()):
+        yield (
+            f"Out of service for a time: {units.counted(changing, 'node')}. The replay starts no job there then, lets "
+            "running ones finish, and adds no node."
+        )
+    if history.gaps:
+        lasted, estimated = sum(end - start for start, end in history.gaps), sum(job.estimated for job in history.jobs)
+        yield (
+            f"The record has {units.counted(len(history.gaps), 'gap')} of {units.duration(lasted)} in all. Jobs whose pods "
+            f"came and were deleted within one are missing; the end is estimated for {units.counted(estimated, 'job')}."
+        )
+    if history.trimmed:
+        yield "The oldest jobs were dropped to keep the record within its size (record.size of the chart)."

@@ -1,0 +1,129 @@
+"""The figures of a report, counted in one way for what was recorded and for the replay."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from scheduler.model import fabrics
+from simulator.observed import arrivals, histories, replays
+
+HOUR_S = 3600
+
+
+@dataclass(frozen=True, slots=True)
+class Figures:
+    """One side of the comparison; None where there is nothing to count.
+
+    Attributes
+    ----------
+    mean_wait_s, median_wait_s, p95_wait_s : float
+        From queued until the last pod starts. A job that does not start counts until it was deleted, or the record ends.
+    large_wait_s : float
+        The mean for gangs with more GPUs than the largest node has.
+    across_racks : int
+        Of the gangs that start on both sides.
+    utilisation : float
+        GPU time of jobs that have started, as a share of the GPU time in service.
+    """
+
+    mean_wait_s: float | None = None
+    median_wait_s: float | None = None
+    p95_wait_s: float | None = None
+    large_wait_s: float | None = None
+    partly_started_gpu_hours: float | None = None
+    across_racks: int | None = None
+    utilisation: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """Both sides, with what they were counted over. `rack_level` is "" in a cluster without topology labels."""
+
+    recorded: Figures = Figures()
+    muster: Figures = Figures()
+    large_gangs: int = 0
+    multi_pod_gangs: int = 0
+    rack_level: str = ""
+    gpu_hours_in_service: float = 0.0
+
+
+def compare(
+    history: histories.History,
+    fleet: fabrics.Fabric,
+    arrived: Sequence[arrivals.Arrival],
+    replayed: Mapping[str, replays.Start],
+) -> Comparison:
+    """Count both sides."""
+    recorded = {each.gang.name: _recorded_start(each.job) for each in arrived if each.job.start_s}
+    node_gpus = {node.name: len(node.gpus) for node in fleet.nodes()}
+    largest = max(node_gpus.values())
+    large = np.array([histories.gpus(each.job) > largest for each in arrived], dtype=np.bool_)
+    in_both = [each.gang.name for each in arrived if each.gang.size > 1 and each.gang.name in recorded]
+    in_both = [name for name in in_both if name in replayed]
+    level = rack_level(fleet)
+    racks = {node: fleet.ancestor(node, level) or node for node in node_gpus}
+    in_service_s = sum(
+        node_gpus[node] * (end - start) for node, own in history.in_service.items() for start, end in own
+    )
+    names = {each.gang.name for each in arrived}
+    others = (job for job in history.jobs if job.gang.name not in names)
+    others_s = sum(_used_s(job, history) for job in others)
+    assumed_s = replays.assumed_run_s([each.job for each in arrived])
+
+    def side(starts: Mapping[str, replays.Start], partly_started_s: float) -> Figures:
+        waits = np.array([_wait_s(each, starts.get(each.gang.name), history) for each in arrived])
+        started = ((each.job, starts[each.gang.name]) for each in arrived if each.gang.name in starts)
+        used_s = others_s + sum(_gpu_seconds(job, start, history, assumed_s) for job, start in started)
+        return Figures(
+            mean_wait_s=float(waits.mean()),
+            median_wait_s=float(np.median(waits)),
+            p95_wait_s=float(np.percentile(waits, 95, method="inverted_cdf")),
+            large_wait_s=float(waits[large].mean()) if large.any() else None,
+            partly_started_gpu_hours=partly_started_s / HOUR_S,
+            across_racks=sum(len({racks[node] for node in starts[name].nodes}) > 1 for name in in_both)
+            if level
+            else None,
+            utilisation=used_s / in_service_s if in_service_s else None,
+        )
+
+    sides = side(recorded, _partly_started_s(arrived)), side(replayed, 0.0)
+    return Comparison(*sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S)
+
+
+def rack_level(fleet: fabrics.Fabric) -> str:
+    """Return the level that is called so, or else the finest above the nodes; "" for none."""
+    between = fleet.levels[1:-1]
+    return "rack" if "rack" in between else "".join(between[-1:])
+
+
+def _recorded_start(job: histories.Job) -> replays.Start:
+    return replays.Start(job.start_s, tuple(run.node for run in job.runs if run.start_s <= job.start_s <= run.end_s))
+
+
+def _wait_s(arrival: arrivals.Arrival, start: replays.Start | None, history: histories.History) -> float:
+    latest_s = history.ended_s if arrival.job.start_s else arrival.job.end_s
+    return max(0.0, min(start.time_s if start else latest_s, latest_s) - arrival.queued_s)
+
+
+def _partly_started_s(arrived: Iterable[arrivals.Arrival]) -> float:
+    """Return the GPU-seconds that jobs held while they waited for more GPUs; latency and other waits are left out."""
+    return sum(
+        each.job.gpu_seconds(each.time_s, (each.job.start_s or each.job.end_s) - each.latency_s) for each in arrived
+    )
+
+
+def _used_s(job: histories.Job, history: histories.History) -> float:
+    """Return the GPU-seconds of a job that is not compared."""
+    runs = (run for run in job.runs if run.node in history.in_service)
+    return sum(
+        run.gpus * histories.overlap((run.start_s, run.end_s), (history.began_s, history.ended_s)) for run in runs
+    )
+
+
+def _gpu_seconds(job: histories.Job, start: replays.Start, history: histories.History, assumed_s: float) -> float:
+    """Return what a job uses until the record ends, at its recorded mean: its pods may have ended one by one."""
+    recorded_s = job.end_s - job.start_s if job.start_s else 0
+    gpus = job.gpu_seconds(job.start_s, job.end_s) / recorded_s if recorded_s else histories.gpus(job)
+    running = start.time_s, start.time_s + replays.run_s(job, history, assumed_s)
+    return gpus * histories.overlap(running, (history.began_s, history.ended_s))

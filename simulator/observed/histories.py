@@ -1,0 +1,145 @@
+"""A record as values: what each job did, and when each node was in service. Times are seconds since 1970."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import PurePath
+
+import msgspec
+
+from scheduler.model import fabrics, gangs
+from scheduler.observer import records
+from simulator.fleet import dump
+from simulator.trace import content, jobs, tables
+from simulator.trace.formats import muster_columns
+
+LATEST_S = int(muster_columns.MAX_SUBMIT_S)
+
+_read_runs = msgspec.json.Decoder(list[records.PodRun]).decode
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A row of the record, with the times of `records.Job`. A job or pod that has not ended ends with the record."""
+
+    gang: gangs.Gang
+    state: records.JobState
+    submit_s: int
+    queued_s: int
+    start_s: int
+    end_s: int
+    estimated: bool
+    runs: tuple[records.PodRun, ...]
+
+    def gpu_seconds(self, first_s: float, last_s: float) -> float:
+        """Return what its pods held between two times."""
+        return sum(run.gpus * overlap((run.start_s, run.end_s), (first_s, last_s)) for run in self.runs)
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """A record.
+
+    Attributes
+    ----------
+    in_service : mapping of node to list of Interval
+        Within the record's time; only for nodes of the fleet that give out whole GPUs.
+    fleet : Fabric or None
+        None where no node with accelerators was seen.
+    """
+
+    began_s: int
+    ended_s: int
+    gaps: tuple[records.Interval, ...]
+    trimmed: bool
+    jobs: tuple[Job, ...]
+    fleet: fabrics.Fabric | None
+    in_service: Mapping[str, list[records.Interval]]
+
+
+def overlap(one: tuple[float, float], other: tuple[float, float]) -> float:
+    """Return the seconds that two intervals share."""
+    return max(0.0, min(one[1], other[1]) - max(one[0], other[0]))
+
+
+def read(files: records.Files, folder: str = "") -> History:
+    """Read an export or a copy of the observer's volume; `folder` is for messages.
+
+    Raises
+    ------
+    BadInput
+    """
+    names = {name: str(PurePath(folder, name)) for name in records.FILES}
+    state = records.read_state(content.text(names[records.STATE], files[records.STATE]), names[records.STATE])
+    trace = files[records.TRACE]
+    if not state.observed:
+        raise records.RecordError("nothing is recorded yet", file=folder, remedy="see whether the observer is ready")
+    if state.exported_jobs is None:
+        state, trace = records.exported(state, records.committed(trace, state, names[records.TRACE]))
+    began_s, ended_s = state.observed[0][0], state.observed[-1][1]
+    every = _jobs(names[records.TRACE], trace, state) if state.exported_jobs else ()
+    fleet = _fleet(names[records.FLEET], files[records.FLEET], state) if state.nodes else None
+    whole = {node.name for node in fleet.nodes() if node.gpus} if fleet else set()
+    in_service = {
+        name: [(max(start, began_s), end or ended_s) for start, end in history.in_service]
+        for name, history in state.nodes.items()
+        if name in whole and not history.sliced
+    }
+    gaps = tuple((before[1], after[0]) for before, after in zip(state.observed, state.observed[1:], strict=False))
+    recent = tuple(job for job in every if job.end_s >= began_s)
+    return History(began_s, ended_s, gaps, state.trimmed, recent, fleet, in_service)
+
+
+def _fleet(file: str, data: bytes, state: records.State) -> fabrics.Fabric:
+    """Read the dump with its taints, which other replays ignore: here the jobs have their tolerations."""
+    fleet = dump.read(file, data, tuple(state.level_labels))
+    if missing := sorted(state.nodes.keys() - set(fleet.graph)):
+        problem = f"node {missing[0]} of {records.STATE} is missing"
+        raise records.RecordError(problem, file=file, remedy="use the files of one record together")
+    for top in content.documents(file, content.text(file, data), records.RecordError):
+        for item in top.get("items", ()) if isinstance(top, dict) else ():
+            if item.get("kind") == "Node" and (taints := (item.get("spec") or {}).get("taints")):
+                vertex = fleet.graph.nodes[item["metadata"]["name"]]
+                plain = tuple((each["key"], each.get("value", ""), each["effect"]) for each in taints)
+                vertex["topology"] = replace(vertex["topology"], taints=plain)
+    return fleet
+
+
+def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
+    table = tables.of_bytes(file, data).need(records.COLUMNS)
+    if len(table) != state.exported_jobs:
+        problem = f"has {len(table)} jobs, but {records.STATE} says {state.exported_jobs}"
+        raise records.RecordError(problem, file=file, remedy="use the files of one record as they were saved")
+    trace = muster_columns.read(table, "record")
+    index = {name: job for job, name in enumerate(trace.names.tolist())}
+    times = ("submit_s", "queued_s", "last_start_s", "end_s")
+    submit, queued, start, end = (table.integers(field, 0, LATEST_S, 0).tolist() for field in times)
+    estimated, serves = (table.integers(field, 0, 1, 0).tolist() for field in ("estimated", "serves"))
+    names, templates = table.text("name").to_list(), table.text("template", "").to_list()
+    declared = table.numbers("expected_s", 0, muster_columns.MAX_DURATION_S, 0).tolist()  # never the true run time
+    for row, (name, text) in enumerate(zip(table.text("state"), table.text("pod_runs"), strict=True)):
+        end_s = end[row] or state.observed[-1][1]
+        gang = trace.gang(index[names[row]])
+        gang = replace(gang, template=templates[row], serves=bool(serves[row]), expected_s=declared[row])
+        runs = tuple(msgspec.structs.replace(run, end_s=run.end_s or end_s) for run in _runs(table, row, text))
+        yield Job(
+            gang, _state(table, row, name), submit[row], queued[row], start[row], end_s, bool(estimated[row]), runs
+        )
+
+
+def _runs(table: tables.Table, row: int, text: str) -> list[records.PodRun]:
+    try:
+        return _read_runs(text)
+    except msgspec.DecodeError as error:
+        raise table.error(row, "pod_runs", f"not a list of runs ({error})") from error
+
+
+def _state(table: tables.Table, row: int, name: str) -> records.JobState:
+    try:
+        return records.JobState(name)
+    except ValueError as error:
+        raise table.error(row, "state", "no state of a job", f"there are {', '.join(records.JobState)}") from error
+
+
+def gpus(job: Job) -> float:
+    """Return the GPUs that a job asks for."""
+    return jobs.gpus_of(job.gang)

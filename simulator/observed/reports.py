@@ -1,0 +1,62 @@
+"""From the files of a record to the answer of ``kubectl muster report``."""
+
+import datetime
+from typing import Any
+
+from scheduler.observer import records
+from simulator.observed import arrivals, assumptions, figures, histories, replays, verdicts
+from simulator.report import units
+
+
+def report(files: records.Files, folder: str = "", progress: replays.Progress = lambda *_: None) -> dict[str, Any]:
+    """Return the answer as JSON has it; `folder` is for messages.
+
+    Raises
+    ------
+    BadInput
+    """
+    history = histories.read(files, folder)
+    by_treatment: dict[arrivals.Treatment, list[histories.Job]] = {arrivals.Treatment.REFUSED: [*history.jobs]}
+    arrived: list[arrivals.Arrival] = []
+    compared = figures.Comparison()
+    if history.fleet is not None:
+        scoring = replays.scoring_of(history.fleet)
+        by_treatment = arrivals.sort_out(history, scoring)
+        if arrived := arrivals.of(history, by_treatment[arrivals.Treatment.COMPARED], scoring.topology):
+            compared = figures.compare(
+                history, history.fleet, arrived, replays.run(history, arrived, scoring, progress)
+            )
+    table = verdicts.rows(compared)
+    verdict, summary = verdicts.verdict(table, len(arrived))
+    nodes = [*history.fleet.nodes()] if history.fleet else []
+    return {
+        "verdict": verdict,
+        "summary": summary,
+        "enoughJobs": len(arrived) >= verdicts.ENOUGH_JOBS,
+        "from": _stamp(history.began_s),
+        "to": _stamp(history.ended_s),
+        "duration": units.duration(history.ended_s - history.began_s),
+        "nodes": len(nodes),
+        "gpus": sum(len(node.gpus) for node in nodes),
+        "jobs": {
+            "recorded": len(history.jobs),
+            **{treatment.value: len(by_treatment.get(treatment, ())) for treatment in arrivals.Treatment},
+            "waitedBesideFreeGpus": sum(each.held for each in arrived),
+        },
+        "figures": {
+            row.key: {
+                "recorded": row.recorded,
+                "muster": row.muster,
+                "change": row.change,
+                "title": row.title,
+                "shown": row.shown,
+            }
+            for row in table
+        },
+        "gaps": [{"from": _stamp(start), "to": _stamp(end)} for start, end in history.gaps],
+        "assumptions": list(assumptions.of(history, by_treatment, arrived, compared)),
+    }
+
+
+def _stamp(time_s: int) -> str:
+    return datetime.datetime.fromtimestamp(time_s, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,0 +1,83 @@
+"""Which differences count, and the sentence that a report begins with. Losses come before gains."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Literal
+
+from simulator.observed import arrivals, figures
+from simulator.report import units
+
+ENOUGH_JOBS = 30
+
+LEAST_CHANGE = 0.1
+"""Of the larger of two figures."""
+
+LEAST_SHARE = 0.005
+"""Of the GPU time in service, for what partly started jobs hold."""
+
+Change = Literal["better", "worse", "same", ""]
+Verdict = Literal["gain", "mixed", "loss", "no-gain", "no-jobs"]
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One figure on both sides. `change` is "" for a figure that is missing, or no part of the verdict."""
+
+    key: str
+    title: str
+    recorded: float | None
+    muster: float | None
+    show: Callable[[float], str]
+    change: Change
+
+    @property
+    def shown(self) -> list[str]:
+        """Return both values as people read them."""
+        return ["-" if value is None else self.show(value) for value in (self.recorded, self.muster)]
+
+
+def rows(compared: figures.Comparison) -> list[Row]:
+    """Return the table. Utilisation follows from the arrivals more than from the scheduler, so it decides nothing."""
+    wait = units.duration, float(arrivals.STARTUP_S)
+    hours = "{:.1f}".format, max(0.1, LEAST_SHARE * compared.gpu_hours_in_service)
+    racks = f"gangs across {compared.rack_level or 'rack'}s (of {compared.multi_pod_gangs})"
+    table: tuple[tuple[str, str, str, Callable[[float], str], float | None], ...] = (
+        ("meanWaitS", "mean_wait_s", "mean wait", *wait),
+        ("medianWaitS", "median_wait_s", "median wait", *wait),
+        ("p95WaitS", "p95_wait_s", "p95 wait", *wait),
+        ("largeGangsMeanWaitS", "large_wait_s", f"mean wait of large gangs ({compared.large_gangs})", *wait),
+        ("partlyStartedGpuHours", "partly_started_gpu_hours", "GPU-hours held by partly started jobs", *hours),
+        ("gangsAcrossRacks", "across_racks", racks, "{:.0f}".format, 1),
+        ("utilisation", "utilisation", "utilisation", units.percent, None),
+    )
+    made = []
+    for key, field, title, show, least in table:
+        recorded, muster = getattr(compared.recorded, field), getattr(compared.muster, field)
+        made.append(Row(key, title, recorded, muster, show, _change(recorded, muster, least)))
+    return made
+
+
+def _change(recorded: float | None, muster: float | None, least: float | None) -> Change:
+    if recorded is None or muster is None or least is None:
+        return ""
+    if abs(muster - recorded) < max(least, LEAST_CHANGE * max(recorded, muster)):
+        return "same"
+    return "better" if muster < recorded else "worse"
+
+
+def verdict(table: list[Row], jobs: int) -> tuple[Verdict, str]:
+    """Return the verdict for programs, and for people."""
+    if not jobs:
+        return "no-jobs", "There is nothing to compare: no job that can be replayed has arrived. Let the observer run."
+    better, worse = (
+        "; ".join(f"{row.title} {' -> '.join(row.shown)}" for row in table if row.change == change)
+        for change in ("better", "worse")
+    )
+    few = f" This rests on only {units.counted(jobs, 'job')}: too few for a conclusion." if jobs < ENOUGH_JOBS else ""
+    if worse and better:
+        return "mixed", f"Muster would lose in part: {worse}. It would gain: {better}.{few}"
+    if worse:
+        return "loss", f"Muster would lose: {worse}. It would gain nothing.{few}"
+    if better:
+        return "gain", f"Muster would gain: {better}.{few}"
+    return "no-gain", f"Muster would gain nothing on these jobs.{few}"

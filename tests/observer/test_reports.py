@@ -1,0 +1,172 @@
+"""The report on small records, with figures that are counted by hand."""
+
+import pytest
+
+from scheduler.model import names
+from scheduler.service import config
+from simulator.observed import arrivals, histories, replays
+from tests.observer import clusters
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    return clusters.Cluster(tmp_path)
+
+
+def both(answer, figure):
+    return answer["figures"][figure]["recorded"], answer["figures"][figure]["muster"]
+
+
+def assumes(answer, words):
+    return any(words in assumption for assumption in answer["assumptions"])
+
+
+def test_a_gain(tmp_path):
+    """Muster puts a into rack b, and starts c on the node that half of b held. b waits for a either way."""
+    answer = clusters.busy_hour(tmp_path).report()
+    assert both(answer, "meanWaitS") == pytest.approx(((2 + 1704 + 1604) / 3, (2 + 1704 + 2) / 3))
+    assert both(answer, "medianWaitS") == (1604, 2)
+    assert both(answer, "p95WaitS") == (1704, 1704)
+    assert both(answer, "largeGangsMeanWaitS") == (853, 853)
+    assert both(answer, "partlyStartedGpuHours") == (8 * 1700 / 3600, 0)
+    assert both(answer, "gangsAcrossRacks") == (1, 0)
+    assert both(answer, "utilisation") == pytest.approx(
+        [(8 * 3600 + 16 * 1800 + 16 * 1000 + 8 * 600) / (32 * 3600)] * 2
+    )
+    assert (answer["verdict"], answer["enoughJobs"], answer["jobs"]["runningAtStart"]) == ("gain", False, 1)
+    assert answer["summary"].endswith("only 3 jobs: too few for a conclusion.")
+
+
+def latency(cluster):
+    """A slow start, with pods 40 s apart."""
+    cluster.at(100).job("a", 2).at(110).bind(a_0="n0").at(150).bind(a_1="n1")
+    return 50
+
+
+def latency_in_a_chain(cluster):
+    """Each job takes the whole cluster 20 s after the one before has ended."""
+    for name in "abcde":
+        cluster.job(name, 4)
+    for name in "abcde":
+        cluster.at(cluster.now + 20).bind(**{f"{name}_{index}": f"n{index}" for index in range(4)})
+        cluster.at(cluster.now + 100).finish(*(f"{name}-{index}" for index in range(4)))
+    return 20 + 2 * 120
+
+
+def quota_of_kueue(cluster):
+    cluster.job("a", 2, suspended=True).workload("a").at(2000).admit("a").at(2003).bind(a_0="n0", a_1="n1")
+    return 3
+
+
+def quota_of_another_scheduler(cluster):
+    """The pods are pending in an empty cluster, and one starts long before the other."""
+    cluster.at(7).job("a", 2).at(1000).bind(a_0="n0").at(2017).bind(a_1="n1")
+    return 2010
+
+
+def node_selector(cluster):
+    cluster.change("nodes", "n0", lambda node: node["metadata"]["labels"].update(pool="own"))
+    cluster.job("a", 1, nodeSelector={"pool": "own"}).bind(a_0="n0").at(10).job("b", 1, nodeSelector={"pool": "own"})
+    cluster.at(1010).finish("a-0").bind(b_0="n0")
+    return 500
+
+
+def full_until_a_node_comes(cluster):
+    cluster.job("a", 4).bind(a_0="n0", a_1="n1", a_2="n2", a_3="n3").at(10).job("b", 1).at(610)
+    cluster.put("nodes", clusters.node("n4"))
+    cluster.bind(b_0="n4")
+    return 300
+
+
+@pytest.mark.parametrize(
+    "happens",
+    [latency, latency_in_a_chain, quota_of_kueue, quota_of_another_scheduler, node_selector, full_until_a_node_comes],
+)
+def test_what_muster_would_not_change_is_no_gain(cluster, happens):
+    wait_s = happens(cluster.start())
+    answer = cluster.at(3000).report()
+    assert both(answer, "meanWaitS") == (wait_s, wait_s)
+    assert both(answer, "partlyStartedGpuHours") == (0, 0)
+    assert answer["verdict"] == "no-gain" and answer["summary"].startswith("Muster would gain nothing")
+    assert answer["jobs"]["waitedBesideFreeGpus"] == (happens is quota_of_another_scheduler)
+    assert assumes(answer, "1 job spent a mean of 33.3 min suspended") == (happens is quota_of_kueue)
+
+
+def test_tainted_nodes_and_other_gpu_models_are_no_room_to_gain(tmp_path):
+    cluster = clusters.Cluster(tmp_path, racks={"n0": "a", "tainted": "a"})
+    cluster.change(
+        "nodes", "tainted", lambda node: node["spec"].update(taints=[{"key": "team", "effect": "NoSchedule"}])
+    )
+    cluster.put("nodes", clusters.node("slow", **{"nvidia.com/gpu.product": "Tesla-T4"}))
+    cluster.start().job("a", 1).bind(a_0="n0").at(10).job("b", 1).at(1010).finish("a-0").bind(b_0="n0")
+    answer = cluster.at(2000).report()
+    assert both(answer, "meanWaitS") == (500, 500) and not answer["jobs"]["waitedBesideFreeGpus"]
+
+
+def test_a_loss_comes_first(cluster):
+    """kube-scheduler ignores the required level. Muster waits until a rack is free."""
+    cluster.at(-1).pod("x").pod("y").bind(x="n0", y="n2").at(0).start()
+    cluster.at(100).job("a", 2, {names.REQUIRED_LEVEL: "rack"}).bind(a_0="n1", a_1="n3").at(1000).finish("x")
+    answer = cluster.at(2000).report()
+    assert both(answer, "meanWaitS") == (0, 900) and both(answer, "gangsAcrossRacks") == (1, 0)
+    assert answer["verdict"] == "mixed" and answer["summary"].startswith(
+        "Muster would lose in part: mean wait 0 s -> 15 min"
+    )
+
+
+def test_a_deadlock_that_is_deleted(cluster):
+    """Each of two gangs has two of its three nodes. Muster runs one after the other."""
+    cluster.start().pod("quick").bind(quick="n0").at(10).delete("pods", "quick").at(10)
+    cluster.job("a", 3).job("b", 3).bind(a_0="n0", a_1="n1", b_0="n2", b_1="n3")
+    cluster.at(1810).delete("pods", *(f"{name}-{index}" for name in "ab" for index in range(3)))
+    answer = cluster.at(2000).report()
+    assert both(answer, "largeGangsMeanWaitS") == (1800, 5), "the one ended job ran for 10 s"
+    assert both(answer, "partlyStartedGpuHours") == (16, 0)
+    assert assumes(answer, "Never started whole: 2 jobs (0 still waiting at the end)")
+
+
+def test_a_job_that_was_deleted_while_it_waited_leaves_the_replay_too(cluster):
+    cluster.start().job("a", 4).bind(a_0="n0", a_1="n1", a_2="n2", a_3="n3").at(10).job("b", 4)
+    cluster.at(500).delete("pods", "b-0", "b-1", "b-2", "b-3").at(1000).finish("a-0", "a-1", "a-2", "a-3")
+    answer = cluster.at(1100).job("c", 1).bind(c_0="n0").at(3000).report()
+    assert both(answer, "meanWaitS") == pytest.approx((490 / 3, 490 / 3))
+
+
+def test_jobs_that_are_not_compared_are_counted_and_keep_their_gpus(cluster):
+    cluster.put(
+        "nodes", clusters.node("sliced", gpus=32, **{"nvidia.com/gpu.count": "8", "nvidia.com/gpu.replicas": "4"})
+    )
+    cluster.start().job("waves", 2).bind(waves_0="n0").job("slice", 1, gpus=1).bind(slice_0="sliced")
+    cluster.job("huge", 9).job("held", 1, suspended=True).workload("held").job(
+        "mig", 1, resource="nvidia.com/mig-1g.10gb"
+    )
+    answer = cluster.at(100).finish("waves-0").at(101).bind(waves_1="n0").at(200).report()
+    counts = {name: count for name, count in answer["jobs"].items() if count}
+    assert counts == {"recorded": 5, "neverQueued": 1, "notWholeGpus": 2, "noGang": 1, "refused": 1}
+    assert answer["verdict"] == "no-jobs" and assumes(answer, "Muster would refuse them: ml/job-huge")
+
+
+def test_the_replay_knows_only_declared_run_times(cluster):
+    cluster.start().job("a", 1).job("b", 1, {names.EXPECTED_S: "7200"}).bind(a_0="n0", b_0="n1").at(500).finish(
+        "a-0", "b-0"
+    )
+    history = histories.read(cluster.files())
+    arrived = arrivals.of(history, history.jobs, replays.scoring_of(history.fleet).topology)
+    trace = replays.trace_of(history, arrived)
+    assert (trace.duration_s.tolist(), sorted(trace.expected_s.tolist())) == ([500, 500], [0, 7200])
+
+
+def test_the_replay_has_the_scheduler_s_defaults():
+    live, replayed = config.Config(), replays.QUEUE
+    assert (replayed.mode, replayed.least_bandwidth, replayed.patience_s) == (
+        live.queue,
+        live.least_bandwidth,
+        live.patience,
+    )
+    assert (replayed.preempt, replayed.defragment) == (live.preempt == "execute", live.defragment == "execute")
+
+
+def test_a_cluster_without_gpus_and_a_gap(tmp_path):
+    answer = clusters.Cluster(tmp_path, racks={}).start().at(60).stop().at(360).start().report()
+    assert answer["verdict"] == "no-jobs" and assumes(answer, "1 gap of 5 min")
+    assert answer["gaps"] == [{"from": clusters.stamp(60), "to": clusters.stamp(360)}]
