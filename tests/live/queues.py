@@ -43,10 +43,13 @@ async def _apply(site: sites.Site, items: list[JsonDict]) -> None:
         await manifests.apply(api, items)
 
 
-async def create(team: teams.Team, gpus: int, by_topology: dict[str, str] | None = None) -> None:
+async def create(
+    team: teams.Team, gpus: int, by_topology: dict[str, str] | None = None, tolerates: bool = True
+) -> None:
     """Give a team the queue `QUEUE`, with Muster's check and one quota of nvidia.com/gpu.
 
-    With `by_topology`, labels that all its GPU nodes have, the flavor has a Topology of blocks, racks and hosts.
+    With `by_topology`, labels that all its GPU nodes have, the flavor has a Topology of blocks, racks and hosts. It then
+    `tolerates` the taint nvidia.com/gpu too: Kueue's own placing does not know what admission adds to pods.
     """
     objects = [flavor := kueue.flavor(team.name)]
     if by_topology:
@@ -56,6 +59,9 @@ async def create(team: teams.Team, gpus: int, by_topology: dict[str, str] | None
             0, {"apiVersion": kueue.VERSION, "kind": "Topology", "metadata": metadata, "spec": {"levels": levels}}
         )
         flavor["spec"] = {"nodeLabels": by_topology, "topologyName": team.name}
+        flavor["spec"]["tolerations"] = (
+            [{"key": GPU, "operator": "Exists", "effect": "NoSchedule"}] if tolerates else []
+        )
     objects.append(kueue.cluster_queue_of(team.name, {"cpu": 1000, "memory": "1Ti", GPU: gpus}, CHECK))
     await manifests.apply(team.api, [*objects, kueue.local_queue(team.name, QUEUE, team.name)])
 

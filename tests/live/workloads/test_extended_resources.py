@@ -92,7 +92,7 @@ async def test_workloads_that_an_unchanged_kueue_can_never_admit_get_the_remedy(
 
 
 async def test_all_kinds_share_one_quota_and_keep_their_topology(configured_kueue: None, team: teams.Team) -> None:
-    await queues.create(team, 28, ALL_NODES)
+    await queues.create(team, 28, ALL_NODES, tolerates=False)
     await team.apply(job("wide", 3, 8, queues.IN_ONE_RACK))
     await status_of(team, "wide", "no rack can hold")
     await team.delete(work.BATCH, "jobs", "wide")
