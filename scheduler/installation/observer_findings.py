@@ -18,10 +18,15 @@ RECORD_PORT, RECORD_PATH = 9445, "/record"
 
 
 async def pods(api: client.Client, namespace: str, name: str = NAME) -> list[JsonDict]:
-    """Return the pods of a program that have not ended and are not terminating."""
+    """Return the pods of a program that have not ended and are not terminating, the running ones first."""
     items, _ = await api.list(paths.of("v1", "pods", namespace), labelSelector=f"app.kubernetes.io/name={name}")
-    living = (item for item in items if (item.get("status") or {}).get("phase") not in ("Succeeded", "Failed"))
-    return [item for item in living if "deletionTimestamp" not in item["metadata"]]
+    staying = [item for item in items if "deletionTimestamp" not in item["metadata"]]
+    return [item for wanted in ("Running", "Pending") for item in staying if phase(item) == wanted]
+
+
+def phase(pod: JsonObject) -> str:
+    """Return the phase of a pod."""
+    return str((pod.get("status") or {}).get("phase") or "Pending")
 
 
 async def observers(api: client.Client, namespace: str) -> list[JsonDict]:
@@ -73,7 +78,7 @@ def of_pod(pod: JsonObject) -> Finding:
 
 def _volume(pod: JsonObject) -> Finding:
     volumes = (volume for volume in pod["spec"].get("volumes") or () if volume["name"] == "record")
-    if claim := next(volumes, {}).get("persistentVolumeClaim"):
+    if claim := next((volume.get("persistentVolumeClaim") for volume in volumes), None):
         return Finding("record", "ok", f"in the PersistentVolumeClaim {claim['claimName']}")
     remedy = "set record.storageClass or record.existingClaim, or keep a copy: kubectl muster report --save FOLDER"
     return Finding("record", "warn", "in an emptyDir, which is lost with the pod", remedy)

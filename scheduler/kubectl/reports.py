@@ -60,7 +60,7 @@ async def _forwarded(where: scheduler_client.Location, namespace: str) -> bytes:
         if not pods:
             remedy = "install the chart with mode=observe, name its namespace by -n, or a saved record by --from"
             raise scheduler_client.Unreachable(f"namespace {namespace} has no observer; {remedy}")
-        if (pods[0].get("status") or {}).get("phase") != "Running":
+        if observer_findings.phase(pods[0]) != "Running":
             finding = observer_findings.of_pod(pods[0])
             raise scheduler_client.Unreachable(f"{finding.observation}; {finding.remedy}")
         name = pods[0]["metadata"]["name"]

@@ -8,6 +8,7 @@ import msgspec
 from scheduler.cluster import fleet, mirror, world
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import levels, node_admission, plugin_resources
+from scheduler.model.nodes import MAX_GPUS
 from scheduler.objects import nodes
 from scheduler.observer import job_recorder, record_folder, records
 
@@ -74,6 +75,8 @@ class NodeRecorder:
         slices = [data for _, (_, own, data) in sorted(self._slices.get(node.name, {}).items()) if own == driver]
         if machine is None or not (slices or counts) or (slices and not _is_whole(slices)):
             return False
+        if not slices and plugin_resources.physical_gpus(dict(node.labels), counts) > MAX_GPUS:
+            return False  # time slices of an unknown number of GPUs: the simulator would refuse the whole fleet
         before = self._record.nodes.get(node.name)
         item = _node(node, msgspec.json.decode(before[0]) if before else None)
         self._record.nodes[node.name] = [msgspec.json.encode(item), *slices]

@@ -7,6 +7,7 @@ appended by a process that was killed before it could say so. All times are seco
 
 import csv
 import io
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -24,7 +25,7 @@ VERSION = 1
 COLUMNS = (
     *("name", "submit_s", "duration_s", "expected_s", "tenant", "priority"),
     *("pods", "gpus", "cpu_milli", "memory_mib", "min_member", "required_level", "preferred_level", "roles"),
-    *("state", "queued_s", "first_start_s", "last_start_s", "end_s", "estimated", "template", "serves", "pod_runs"),
+    *("state", "eligible_s", "first_start_s", "start_s", "end_s", "estimated", "template", "serves", "pod_runs"),
 )
 HEADER = f"{','.join(COLUMNS)}\n".encode()
 
@@ -32,6 +33,9 @@ PENDING, GATED = -1, -2
 """In `Job.pods`, for a pod that has no node."""
 
 ROLES = pydantic.TypeAdapter(tuple[gangs.Role, ...])
+
+_FORMULA = re.compile("(^|;)(['\" ]*[-=+@\uff0d\uff1d\uff0b\uff20])")
+"""As `simulator.trace.spreadsheets` has it, which needs packages that the scheduler's image lacks."""
 
 Interval = tuple[int, int]
 Files = Mapping[str, bytes]
@@ -199,15 +203,14 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
     end_s = open_until_s or job.end_s
     first_start_s = min((run.start_s for run in job.runs), default=0)
     state = JobState.RUNNING if job.last_start_s else JobState.WAITING if job.queued_s else JobState.SUSPENDED
-    # `expected_s` is written even if it is 0: the simulator takes an empty cell for the true run time.
     return msgspec.structs.asdict(job.shape) | {
         "name": job.name,
         "submit_s": job.submit_s,
         "duration_s": max(0, end_s - (job.last_start_s or first_start_s or end_s)),
         "state": state if open_until_s else JobState.ENDED,
-        "queued_s": job.queued_s or "",
+        "eligible_s": job.queued_s or "",
         "first_start_s": first_start_s or "",
-        "last_start_s": job.last_start_s or "",
+        "start_s": job.last_start_s or "",
         "end_s": "" if open_until_s else end_s,
         "estimated": job.estimated,
         "pod_runs": msgspec.json.encode(job.runs).decode(),
@@ -218,7 +221,7 @@ def _cell(value: object) -> object:
     """Keep a row on one line, and users' text from being a spreadsheet's formula."""
     if isinstance(value, str):
         text = value if value.isprintable() else "".join(each if each.isprintable() else "?" for each in value)
-        return f"'{text}" if text.startswith(("=", "+", "-", "@")) else text
+        return _FORMULA.sub(r"\1'\2", text)
     return int(value) if isinstance(value, bool) else value
 
 

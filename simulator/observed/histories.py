@@ -111,7 +111,7 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
         raise records.RecordError(problem, file=file, remedy="use the files of one record as they were saved")
     trace = muster_columns.read(table, "record")
     index = {name: job for job, name in enumerate(trace.names.tolist())}
-    times = ("submit_s", "queued_s", "last_start_s", "end_s")
+    times = ("submit_s", "eligible_s", "start_s", "end_s")
     submit, queued, start, end = (table.integers(field, 0, LATEST_S, 0).tolist() for field in times)
     estimated, serves = (table.integers(field, 0, 1, 0).tolist() for field in ("estimated", "serves"))
     names, templates = table.text("name").to_list(), table.text("template", "").to_list()

@@ -42,6 +42,7 @@ async def offered(*words: str) -> tuple[list[str], str]:
                 "explain",
                 "gangs",
                 "mcp",
+                "report",
                 "top",
                 "topology",
                 "whatif",

@@ -1,0 +1,111 @@
+"""``kubectl muster report`` and ``doctor`` as a user calls them, without a running observer."""
+
+import sys
+
+import pytest
+
+from scheduler.common.apiserver import client, paths
+from scheduler.installation import observer_findings
+from scheduler.kubectl import cli, reports
+from scheduler.model import names
+from scheduler.observer import records
+from simulator.trace import traces
+from tests.kubectl import plugin
+from tests.observer import clusters
+from tests.testbed import embedded
+
+SPACE = "muster-system"
+
+
+@pytest.fixture
+def saved(tmp_path):
+    (tmp_path / "volume").mkdir()
+    reports.save(clusters.busy_hour(tmp_path / "volume").files(), tmp_path / "saved")
+    return tmp_path / "saved"
+
+
+def test_the_manual_has_the_output(saved, capsys, request):
+    assert reports.FILES == records.FILES and len(traces.read(saved / records.TRACE)) == 4
+    for folder in (saved, saved.with_name("volume")):
+        assert cli.main(["report", "--from", str(folder)]) == 0
+        assert capsys.readouterr().out in (request.config.rootpath / "docs/observe.md").read_text()
+
+
+@pytest.mark.parametrize(
+    ("name", "change", "message"),
+    [
+        (records.STATE, lambda _: None, "no record: state.json is missing"),
+        (records.TRACE, lambda data: data[: data.rindex(b"ml/")], "trace.csv: has 3 jobs, but state.json says 4"),
+        (
+            records.TRACE,
+            lambda data: data.replace(b"running", b"on"),
+            "line 5, field state: no state of a job, got 'on'",
+        ),
+        (records.TRACE, lambda data: data.replace(b'""n0""', b"0"), "line 5, field pod_runs: not a list of runs"),
+        (records.FLEET, lambda data: data.replace(b'"n3"', b'"n9"'), "fleet.json: node n3 of state.json is missing"),
+    ],
+)
+def test_a_damaged_record_gets_a_message(saved, capsys, name, change, message):
+    data = change((saved / name).read_bytes())
+    (saved / name).unlink()
+    if data:
+        (saved / name).write_bytes(data)
+    assert cli.main(["report", "--from", str(saved)]) == 1
+    assert message in capsys.readouterr().err
+
+
+def test_a_saved_record_is_not_overwritten(saved, capsys):
+    assert cli.main(["report", "--from", str(saved.with_name("volume")), "--save", str(saved)]) == 2
+    assert "trace.csv exists there; name a new folder" in capsys.readouterr().err
+
+
+async def test_without_the_simulator_s_packages_the_record_is_saved_and_the_extra_is_named(saved, tmp_path):
+    lacking = "import sys; sys.modules.update(polars=None, pydantic=None, scipy=None)"
+    program = sys.executable, "-c", f"{lacking}; from scheduler.kubectl import cli; sys.exit(cli.main())"
+    said = await plugin.call("report", "--from", saved, "--save", tmp_path / "copy", program=program)
+    assert said.code == 1 and said.err.endswith("; run: pip install 'muster-scheduler[kubectl,sim]'\n"), said
+    assert reports.load(tmp_path / "copy") == reports.load(saved)
+
+
+def observer_pod(status, **spec):
+    metadata = {"namespace": SPACE, "name": "o", "labels": {"app.kubernetes.io/name": observer_findings.NAME}}
+    return {"metadata": metadata, "spec": {"containers": [{"name": "c", "image": "i"}], **spec}, "status": status}
+
+
+@pytest.mark.parametrize(
+    ("status", "observation"),
+    [
+        (
+            {"conditions": [{"type": "PodScheduled", "status": "False", "message": "unbound PersistentVolumeClaims"}]},
+            "o has no node: unbound PersistentVolumeClaims",
+        ),
+        (
+            {"containerStatuses": [{"lastState": {"terminated": {"message": "{}\nmissing RBAC permissions\n"}}}]},
+            "o has exited: missing RBAC permissions",
+        ),
+        (
+            {"containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]},
+            "o has not started: ErrImagePull",
+        ),
+        ({}, "o is not ready"),
+    ],
+)
+def test_the_doctor_says_why_nothing_is_recorded(status, observation):
+    finding = observer_findings.of_pod(observer_pod(status))
+    assert (finding.verdict, finding.observation) == ("fail", observation)
+
+
+async def test_the_doctor_finds_what_waits_for_a_scheduler_that_is_gone(tmp_path):
+    async with embedded.Server() as server, await client.Client.connect(server.kubeconfig(tmp_path / "config")) as api:
+        said = await plugin.call("report", "--kubeconfig", tmp_path / "config")
+        assert said.code == 3 and f"namespace {SPACE} has no observer; install the chart with mode=observe" in said.err
+        gated = {"metadata": {"name": "waits"}, "spec": clusters.pod_spec(schedulingGates=[{"name": names.GATE}])}
+        await api.create(paths.of("v1", "pods", "default"), gated)
+        pod = observer_pod(
+            {"conditions": [{"type": "Ready", "status": "True"}]}, volumes=[{"name": "record", "emptyDir": {}}]
+        )
+        assert [(each.verdict, each.observation) async for each in observer_findings.examine(api, [pod])] == [
+            ("ok", "o is recording"),
+            ("warn", "in an emptyDir, which is lost with the pod"),
+            ("fail", f"no scheduler serves 1 pod with the gate {names.GATE}"),
+        ]
