@@ -2,10 +2,11 @@
 
 A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left to kube-scheduler on the node that the pod is
 pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
+A claim is allocated once and whole, so where one asks for GPUs and for NICs of `vendors.NICS`, Muster allocates both.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -13,6 +14,7 @@ from scheduler.claims import device_catalog, needs, passthrough_requests
 from scheduler.claims.other_drivers import device_shares
 from scheduler.claims.selectors import cel, cel_device
 from scheduler.model import causes, node_admission, quantities, requests
+from scheduler.model.resource_slices import vendors
 from scheduler.objects import claims, device_classes, node_selection
 
 Specs = Mapping[str, claims.Spec]
@@ -27,14 +29,36 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
     if request.device_class not in classes:
         return None
     selectors = device_classes.selectors_of(request, classes)
-    named = any(driver in text for driver in catalog.drivers for text in selectors)
-    is_passthrough = named and passthrough_requests.are_meant(selectors)
-    if named and not is_passthrough:
+    named = _named(catalog.drivers, selectors)
+    has_reader = not named.isdisjoint(vendors.WITH_OWN_READER)
+    is_passthrough = has_reader and passthrough_requests.are_meant(selectors)
+    if has_reader and not is_passthrough:
         return True
+    if not named and _named(vendors.NICS, selectors):
+        return False
     try:
-        return catalog.match(device_catalog.DeviceFilter(selectors)).most > 0
+        if any(catalog.unattached(catalog.match(device_catalog.DeviceFilter(selectors)))):
+            return True
     except device_catalog.SelectorError:
-        return False if is_passthrough else None
+        if not named:
+            return None
+    if is_passthrough or not named:
+        return False
+    # Of these drivers only whole devices are planned. Where no other kind suits either, they may be still to come.
+    return not supply(kind_of(request), classes, catalog).each
+
+
+def _named(drivers: Iterable[str], selectors: tuple[str, ...]) -> set[str]:
+    return {driver for driver in drivers if any(driver in text for text in selectors)}
+
+
+def _is_for_nics(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool:
+    """Return whether a request that is not `planned` by itself is for the NICs of a network driver in `vendors.NICS`."""
+    selectors = device_classes.selectors_of(request, classes)
+    try:
+        return bool(_named(vendors.NICS, selectors) or catalog.match(device_catalog.DeviceFilter(selectors)).most)
+    except device_catalog.SelectorError:
+        return False
 
 
 def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:
@@ -43,7 +67,7 @@ def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tu
     Raises
     ------
     RequestError
-        One claim asks for devices of both.
+        One claim asks for devices of both, other than NICs of a network driver.
     """
     left: dict[str, claims.Spec] = {}
     for name, spec in specs.items():
@@ -53,9 +77,9 @@ def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tu
         foreign = [choice for choice in asked if planned(choice, classes, catalog) is False]
         if foreign and len(foreign) == len(asked):
             left[name] = spec
-        elif foreign:
+        elif others := [choice for choice in foreign if not _is_for_nics(choice, classes, catalog)]:
             ours = next(choice for choice in asked if choice not in foreign)
-            raise needs.RequestError(f"claim {name}", _of_two_drivers(spec, foreign, ours))
+            raise needs.RequestError(f"claim {name}", _of_two_drivers(spec, others, ours))
     return {name: spec for name, spec in specs.items() if name not in left}, left
 
 
@@ -70,7 +94,7 @@ def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: 
             ours, other, remedy = own[0], theirs[0], "keep only the alternatives of one driver in firstAvailable"
     return (
         f"request {ours.name} is for devices that Muster plans and request {other.name} for those of another driver; "
-        f"Muster allocates a claim whole, and no devices of other drivers: {remedy}"
+        f"Muster allocates a claim whole, and of other drivers only the NICs of {', '.join(vendors.NICS)}: {remedy}"
     )
 
 

@@ -12,6 +12,7 @@ from scheduler.claims import (
     constraints,
     device_catalog,
     gpu_layouts,
+    named_nics,
     needs,
     pod_requests,
     request_policies,
@@ -160,7 +161,8 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
     RequestError
     """
     rows: dict[str, list[claims.Allocation]] = {name: [] for name in node.specs}
-    for need in wanted:
+    # A request that selects its very NIC has no choice, so the GPU that has to agree with it is dealt afterwards.
+    for need in sorted(wanted, key=lambda need: need.kind != "nic") if named_nics.differ(wanted) else wanted:
         # The plan may be older than the node: a number that means all devices elsewhere means only some here.
         if node.own.topology.name in need.closed:
             raise needs.RequestError(need.where, "other devices suit on this node than the plan has", passing=True)
@@ -305,7 +307,7 @@ def _row(
             need.where, f"{name} of node {own.topology.name} is given out whole only", passing=True
         )
     amounts = tuple(sorted(consumed.items()))
-    return claims.Allocation(own.driver, own.topology.name, name, need.request, share_id, amounts)
+    return claims.Allocation(own.driver_of(name), own.topology.name, name, need.request, share_id, amounts)
 
 
 def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Iterator[tuple[str, int]]:

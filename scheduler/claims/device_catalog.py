@@ -88,12 +88,15 @@ class Shape:
     devices : dict of device name to PublishedDevice
     unpublished : dict of GPU name to model
         Those that are published by their partitions alone.
+    attached : frozenset of str
+        The NICs of a network driver among `devices`. Muster allocates them only in a claim with others.
     """
 
     example: str
     driver: str
     devices: Mapping[str, PublishedDevice]
     unpublished: Mapping[str, str] = field(default_factory=dict)
+    attached: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -239,6 +242,10 @@ class Catalog:
             raise match.problem
         return match
 
+    def unattached(self, match: Match) -> list[frozenset[str]]:
+        """Return by shape the suiting devices without the NICs of network drivers."""
+        return [names - shape.attached for shape, names in zip(self.shapes, match.devices, strict=True)]
+
     def _profiles(self, match: Match) -> tuple[str, ...]:
         own = zip(self.shapes, match.devices, strict=True)
         suit = [shape.devices[name].real for shape, names in own for name in names]
@@ -374,13 +381,13 @@ def _shape(machine: node_devices.NodeDevices) -> Shape:
     entries = [entry for content in machine.contents for entry in content.entries()]
     devices = {
         name: PublishedDevice(
-            cel_device.device(machine.driver, entry), real[name], request_policies.read(machine.driver, entry)
+            cel_device.device(machine.driver_of(name), entry), real[name], request_policies.read(machine.driver, entry)
         )
         for entry in entries
         if (name := str(entry["name"])) in real
     }
     hidden = {gpu.name: gpu.model.name for gpu in machine.topology.gpus if gpu.name not in devices}
-    return Shape(machine.topology.name, machine.driver, devices, hidden)
+    return Shape(machine.topology.name, machine.driver, devices, hidden, frozenset(machine.nic_drivers))
 
 
 def _understood(text: str) -> None:

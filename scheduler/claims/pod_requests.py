@@ -10,9 +10,11 @@ import msgspec
 
 from scheduler.claims import (
     claim_drivers,
+    claim_sizes,
     constraints,
     device_catalog,
     gpu_layouts,
+    named_nics,
     needs,
     passthrough_requests,
     plugin_requests,
@@ -124,8 +126,9 @@ def _device_requests(
     )
     by_class, counted = _of_resources(tuple(each for each in extended if each not in of_plugins), classes, catalog)
     merged: list[requests.PodRequest] = []
-    for wanted in choices(planned, classes, catalog):
+    for choice in choices(planned, classes, catalog):
         try:
+            wanted = named_nics.joined(claim_sizes.narrowed(choice, catalog), catalog)
             rules = constraints.of(planned, wanted, catalog)
             together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
             layouts = gpu_layouts.of(planned, [*together, *by_class], catalog)

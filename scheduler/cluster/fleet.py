@@ -17,9 +17,10 @@ from scheduler.claims.selectors import cel, cel_device
 from scheduler.cluster import node_domains, ownership_rules, plugin_nodes
 from scheduler.model import claims, fabrics, levels, names, node_admission, requests
 from scheduler.model.devices import whole_name
+from scheduler.model.machine_models.catalog import assume
 from scheduler.model.nodes import NodeTopology
-from scheduler.model.resource_slices import node_slices, nvidia_reader
-from scheduler.objects import device_classes, nodes, resource_slices, taint_rules, volumes
+from scheduler.model.resource_slices import fields, node_slices, nvidia_reader, vendors, whole_reader
+from scheduler.objects import device_classes, nodes, resource_slices, taint_rules, vendor_slices, volumes
 from scheduler.objects.node_devices import NodeDevices, on_node
 from scheduler.placement import engine, scoring_policies, scorings
 from scheduler.placement.pricing import targets
@@ -44,7 +45,7 @@ class Options:
 
     level_labels: tuple[str, ...] = ()
     paths: node_domains.Paths = field(default_factory=node_domains.Paths)
-    drivers: tuple[str, ...] = (claims.DRIVER, nvidia_reader.DRIVER)
+    drivers: tuple[str, ...] = vendors.PLANNED
     claimed: Mapping[str, str] = field(default_factory=dict)
 
     def plans(self, row: claims.Allocation) -> bool:
@@ -224,6 +225,7 @@ class Fleet:
     _machines: dict[str, NodeDevices] = field(default_factory=dict)
     _whole: dict[str, NodeDevices] = field(default_factory=dict)
     _gaps: dict[str, str | None] = field(default_factory=dict)  # why slices can't be read; None where all are gone
+    _nics: dict[str, vendor_slices.Entries] = field(default_factory=dict, init=False)  # of network drivers, by node
     _problems: dict[str, str] = field(default_factory=dict)
     _templates: dict[tuple[object, ...], NodeTopology] = field(default_factory=dict)
     _catalog: device_catalog.Catalog | None = None
@@ -281,6 +283,7 @@ class Fleet:
             case nodes.Node(name=name):
                 self._nodes.pop(name, None)
                 self._whole.pop(name, None)
+                self._nics.pop(name, None)
                 self.plugins.forget(name)
                 self.renamed.pop(name, None)
                 self.dirty.add(name)
@@ -376,10 +379,14 @@ class Fleet:
         machine = self.machine(name)
         return machine is not None and (not machine.driver or self._gaps.get(name, "") is None)
 
+    def publishes(self, node: str, driver: str) -> bool:
+        """Return whether a driver has a slice for a node."""
+        return any(part.driver == driver for part in self._parts.get(node, {}).values())
+
     def binding_conditions(self, row: claims.Allocation) -> Mapping[str, Any]:
         """Return the fields of a device that say what its driver has to do before a pod can use it; none for most."""
         machine = self.machine(row.pool)
-        contents = machine.contents if machine is not None and machine.driver == row.driver else ()
+        contents = machine.contents if machine is not None and machine.driver_of(row.device) == row.driver else ()
         conditions = (resource_slices.binding_conditions(content).get(row.device) for content in contents)
         return next(filter(None, conditions), {})
 
@@ -397,17 +404,20 @@ class Fleet:
         gpus = [
             (row.pool, row.driver)
             for row in rows
-            if row.driver in self.options.drivers and row.device.startswith("gpu-")
+            if row.driver in self.options.drivers
+            and (row.driver not in vendors.WITH_OWN_READER or row.device.startswith("gpu-"))
         ]
         for key in gpus:
             self.in_use[key] += step
             if not self.in_use[key]:
                 del self.in_use[key]
+        freed = {node for node, driver in gpus if node in self._gaps and (node, driver) not in self.in_use}
+        self.dirty |= freed  # another driver may serve them now
         beside_plugin = [node for node, _ in gpus if node in self._nodes and plugin_nodes.advertised(self._nodes[node])]
         self.dirty.update(beside_plugin)
         passed = Counter(row.pool for row in rows if nvidia_reader.is_passthrough(row.driver, row.device))
         self.passed = self.passed + passed if step > 0 else self.passed - passed
-        return bool(passed or beside_plugin) or any(
+        return bool(passed or beside_plugin or freed) or any(
             node in self._machines and self._machines[node].driver not in ("", driver) for node, driver in gpus
         )
 
@@ -460,16 +470,24 @@ class Fleet:
         """Yield the slices, or parts of them, from which kube-scheduler allocates, with the taints that rules put on them."""
         pools: dict[tuple[str, str, str], list[resource_slices.ResourceSlice]] = {}
         for part in (part for parts in self._parts.values() for part in parts.values()):
-            if part.driver not in self.options.drivers or part.driver == nvidia_reader.DRIVER:
+            if part.driver != claims.DRIVER or part.driver not in self.options.drivers:
                 pools.setdefault((part.driver, part.pool, part.node), []).append(part)
         published = Counter((part.driver, part.pool, part.generation) for parts in pools.values() for part in parts)
         for (driver, pool, _), parts in pools.items():
             rules = [rule for rule in self._rules.values() if rule.driver in ("", driver) and rule.pool in ("", pool)]
             generation = max(part.generation for part in parts)
             for part in parts:
-                left = resource_slices.passthrough(part) if driver in self.options.drivers else part
+                left = self._unplanned(part)
                 if left and part.generation == generation and published[driver, pool, generation] >= part.count:
                     yield _with_rules(left, rules) if rules else left
+
+    def _unplanned(self, part: resource_slices.ResourceSlice) -> resource_slices.ResourceSlice | None:
+        """Return a slice without the devices that Muster plans, None if it has no others."""
+        if part.driver not in self.options.drivers:
+            return part
+        if part.driver in vendors.WITH_OWN_READER:
+            return resource_slices.passthrough(part)
+        return vendor_slices.rest(part) if part.driver in self._pools(part.node) else part
 
     def _forget_catalog(self) -> None:
         self._catalog, self._moved, self._candidates = None, True, {}
@@ -544,7 +562,9 @@ class Fleet:
         if part.driver in self.options.drivers:
             self.dirty.add(part.node)
             self._unchecked.add(part.node)
-        if part.driver not in self.options.drivers or resource_slices.passthrough(part):
+        elif part.driver in vendors.NICS:
+            self.dirty.add(part.node)
+        if part.driver not in vendors.WITH_OWN_READER or resource_slices.passthrough(part):
             self._forget_catalog()
 
     def _rules_changed(self) -> None:
@@ -565,11 +585,13 @@ class Fleet:
         self._gaps.pop(name, None)
         if name in self._nodes:
             try:
-                after = self._machines[name] = self._decoded(self._nodes[name])
+                after = self._machines[name] = self._with_nics(self._decoded(self._nodes[name]))
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 self._problems[name] = str(error) or type(error).__name__
         if before != after:
             self._forget_catalog()
+        if (before and before.driver) != (after and after.driver):  # a device plugin may have come or gone
+            self._unchecked.add(name)
         if before is None or after is None or before.topology != after.topology:
             self._stale |= before is not after
 
@@ -590,7 +612,7 @@ class Fleet:
             self._gaps[node.name] = str(error)
             return on_node(last, node, self._labels, opened)
         best = max(pools, key=lambda pool: len(pool.topology.gpus), default=NodeDevices(NodeTopology(node.name, "cpu")))
-        claimed = any((node.name, driver) in self.in_use for driver in self.options.drivers)
+        claimed = any((node.name, driver) in self.in_use for driver in (*vendors.WITH_OWN_READER, last and last.driver))
         if self._is_plugin_node(node, bool(best.topology.gpus), claimed):
             return on_node(self.plugins.devices(node, claimed or bool(best.topology.gpus)), node, self._labels, opened)
         self.plugins.forget(node.name)
@@ -630,6 +652,24 @@ class Fleet:
             for number in range(counts.get(machine.gpu_resource, 0))
         }
 
+    def _with_nics(self, machine: NodeDevices) -> NodeDevices:
+        """Return a node with the NICs of network drivers; one that a claim has stays when it is published no more."""
+        name = machine.topology.name
+        before = self._nics.pop(name, {})
+        parts = [part for part in self._parts.get(name, {}).values() if part.driver in vendors.NICS]
+        if not machine.driver or not (parts or before):
+            return machine
+        entries: dict[str, tuple[str, Mapping[str, Any]]] = {}
+        for driver in sorted({part.driver for part in parts}):
+            entries |= vendor_slices.nic_entries([part for part in parts if part.driver == driver])
+        in_use = {device for _, device in self.allocated(name)}
+        lost = sorted(in_use & before.keys() - entries.keys())
+        self._nics[name] = entries | {device: before[device] for device in lost}
+        machine = vendor_slices.with_nics(machine, self._nics[name], in_use)
+        taints = (*(taint for part in parts for taint in part.taints), *((device, UNPUBLISHED) for device in lost))
+        barring = ((device, taint) for device, taint in taints if device in machine.nic_drivers and _bars(taint))
+        return replace(machine, taints=(*machine.taints, *barring))
+
     def _note_renamed(self, name: str, last: NodeDevices, current: NodeDevices) -> None:
         """Keep which GPUs the claims on a node have, as far as their names do not say so any more."""
         for claim, device in self.allocated(name):
@@ -668,10 +708,22 @@ class Fleet:
         return [gpu.name for gpu in machine.topology.gpus if gpu.pci_bus_id in taken]
 
     def _pools(self, name: str) -> dict[str, list[resource_slices.ResourceSlice]]:
-        """Group the slices of a node by driver, in the drivers' order."""
+        """Return the slices with the planned devices of a node by driver, in the drivers' order."""
         parts = self._parts.get(name, {}).values()
         grouped = {driver: [part for part in parts if part.driver == driver] for driver in self.options.drivers}
-        return {driver: own for driver, own in grouped.items() if own}
+        grouped = {driver: own for driver, own in grouped.items() if own}
+        first = {driver: own for driver, own in grouped.items() if driver in vendors.WITH_OWN_READER}
+        if first or not grouped or self._has_other_source(name):
+            return first
+        driver = vendors.serving({driver: vendor_slices.count_whole(own) for driver, own in grouped.items()})
+        return {driver: list(map(vendor_slices.whole, grouped[driver]))} if driver else {}
+
+    def _has_other_source(self, name: str) -> bool:
+        """Return whether a device plugin offers the GPUs of a node, or claims have those of a driver that is restarting."""
+        last = self._whole.get(name)
+        if last is not None and (name, last.driver) in self.in_use:  # whoever has pods running there keeps the node
+            return last.driver in vendors.WITH_OWN_READER
+        return name in self._nodes and bool(plugin_nodes.advertised(self._nodes[name]))
 
     def _pool(self, node: nodes.Node, driver: str, parts: list[resource_slices.ResourceSlice]) -> NodeDevices:
         """Return what one driver published, as a machine of its shape; a shape seen before is not decoded again."""
@@ -688,8 +740,9 @@ class Fleet:
             if len(self._templates) > len(self._machines) + SHAPES:
                 self._templates.clear()  # what nodes were once; those in use are decoded again as nodes change
             resource_slices.check_groups(current)
-            template = node_slices.decode(resource_slices.pool_slices(current))
-            self._templates[driver, *contents] = template
+            template = self._templates[driver, *contents] = _decode(driver, current)
+        if driver != claims.DRIVER:  # no other driver publishes links
+            template = assume(template, dict(node.labels))
         identities = {(device, key): value for part in current for device, key, value in part.identities}
         taints = tuple((device, taint) for part in current for device, taint in part.taints if _bars(taint))
         return NodeDevices(template, driver, contents, identities, taints)
@@ -726,8 +779,12 @@ class Fleet:
             for owner in self._other_owners(machine):
                 yield from ((name, gpu.name, OF_OTHER_OWNER[owner]) for gpu in machine.topology.gpus)
             for rule, taint in rules:
-                if rule.driver in ("", machine.driver) and rule.pool in ("", name):
-                    named = (device for device in machine.devices() if rule.device in ("", device))
+                if rule.driver in ("", machine.driver, *machine.nic_drivers.values()) and rule.pool in ("", name):
+                    named = (
+                        each
+                        for each in machine.devices()
+                        if rule.device in ("", each) and rule.driver in ("", machine.driver_of(each))
+                    )
                     yield from ((name, device, taint) for device in named if self._selects(rule, machine, device))
 
     def _other_owners(self, machine: NodeDevices) -> list[ownership_rules.OtherOwner]:
@@ -736,7 +793,7 @@ class Fleet:
             return []
         name = machine.topology.name
         publishing = {part.driver for part in self._parts.get(name, {}).values()}
-        allocated = (driver for driver in self.options.drivers if (name, driver) in self.in_use)
+        allocated = (driver for driver in vendors.WITH_OWN_READER if (name, driver) in self.in_use)
         return ownership_rules.other_owners_of(machine.driver, self._nodes[name].extended, publishing, allocated)
 
     def _selects(self, rule: taint_rules.Rule, machine: NodeDevices, device: str) -> bool:
@@ -767,6 +824,13 @@ class Fleet:
     def _gpus(self, name: str, device: str) -> Iterator[int]:
         """Yield the GPU that a device name means, if it is a whole GPU."""
         yield from (gpu.index for gpu in self._machines[name].topology.gpus if gpu.name == device)
+
+
+def _decode(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> NodeTopology:
+    items = resource_slices.pool_slices(parts)
+    if driver in vendors.WITH_OWN_READER:
+        return node_slices.decode(items)
+    return whole_reader.topology(parts[0].pool, fields.devices(items))
 
 
 def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rule]) -> resource_slices.ResourceSlice:
@@ -861,6 +925,6 @@ def _suiting_nodes(selectors: tuple[str, ...], catalog: device_catalog.Catalog) 
         match = catalog.match(device_catalog.DeviceFilter(selectors))
     except device_catalog.SelectorError:
         return []
-    alike = (machines for machines, devices in zip(catalog.machines, match.devices, strict=True) if devices)
+    alike = (machines for machines, devices in zip(catalog.machines, catalog.unattached(match), strict=True) if devices)
     nodes = (machine.topology.name for machines in alike for machine in machines)
     return [node for node in nodes if match.own.get(node, True)]

@@ -272,7 +272,7 @@ class ForeignUsage:
         closing: dict[str, dict[str, tuple[int, int]]] = {}
         for holder, (node, name) in names.items():
             machine = live.machine(node)
-            held = None if machine is None else devices(machine, [Allocation(machine.driver, node, name, "")])
+            held = None if machine is None else devices(machine, [Allocation(machine.driver_of(name), node, name, "")])
             if machine is not None and held is not None:
                 profile = ""
                 if isinstance(part := machine.devices().get(name), Partition) and live.device_taints(node, name):
@@ -411,7 +411,7 @@ def by_pool(rows: Iterable[Allocation]) -> dict[str, list[Allocation]]:
 
 def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> snapshots.Grant | None:
     """Return allocated devices of a machine as a grant without CPU and pod slot; None for devices that are not ours."""
-    mine = [row for row in rows if row.driver == machine.driver and row.pool == machine.topology.name]
+    mine = [row for row in rows if row.driver == machine.driver_of(row.device) and row.pool == machine.topology.name]
     known = machine.devices()
     strange = [
         row.device

@@ -210,11 +210,12 @@ def planned_requests(pod: pods.Pod, known: world.World) -> list[claims.Request]:
 
 def _requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
     """Yield the requests of a pod that mean devices of ours, alternatives one by one, with their claim or template."""
-    ways = ((claim, way) for claim, request in _all_requests(pod, known) for way in request.alternatives or (request,))
+    ways = ((claim, way) for claim, request in all_requests(pod, known) for way in request.alternatives or (request,))
     return ((claim, way) for claim, way in ways if _ours(way, known))
 
 
-def _all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
+def all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
+    """Yield the requests of a pod, each after the name of its claim or template."""
     for ref in pod.claims:
         made = known.claim(pod.namespace, ref.claim) if ref.claim else None
         spec = made.spec if made else known.store["templates"].get((pod.namespace, ref.template))
@@ -245,7 +246,7 @@ def barred(pod: pods.Pod, known: world.World) -> str:
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
             f"{TAINT}; {TOLERATE}"
         )
-    for claim, request in _all_requests(pod, known):
+    for claim, request in all_requests(pod, known):
         if all(_lacks_toleration(way, known) for way in request.alternatives or (request,)):
             return (
                 f"claim {claim}, request {request.name}: kube-scheduler allocates GPUs for virtual machines, and all of "

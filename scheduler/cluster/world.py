@@ -23,6 +23,7 @@ from scheduler.cluster.indexes import pod_sets, pod_terms, pod_twins
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names, node_admission, plugin_resources
+from scheduler.model.resource_slices import vendors
 from scheduler.objects import (
     claims,
     device_classes,
@@ -354,8 +355,9 @@ class World:
 
     def _devices_in_use(self, node: str) -> Iterator[tuple[str, str]]:
         """Yield the allocated devices of a node that Muster plans, each after the UID of its claim."""
+        drivers = (*self.options.drivers, *vendors.NICS)
         for claim in self.on_pool.get(node, {}).values():
-            own = (row for row in claim.rows or () if row.pool == node and row.driver in self.options.drivers)
+            own = (row for row in claim.rows or () if row.pool == node and row.driver in drivers)
             yield from ((claim.uid, row.device) for row in own)
 
     def _is_silent(self, node: str) -> bool:
@@ -364,7 +366,7 @@ class World:
         if machine is None or machine.driver:
             return False
         rows = (row for claim in self.on_pool[node].values() for row in claim.rows or () if row.pool == node)
-        return any(map(self.options.plans, rows))
+        return any(self.options.plans(row) and not self.live.publishes(node, row.driver) for row in rows)
 
     def look_for(self, wanted: node_admission.Admission) -> bool:
         """Have the labels and taints that a pod's place depends on kept with the nodes; return whether that is news."""

@@ -32,6 +32,8 @@ class NodeDevices:
         Those that keep pods off, without that of ownership.
     stand_ins : bool
         Whether its last GPUs or NICs only stand for lost ones that claims have.
+    nic_drivers : dict of device to driver
+        Of the NICs that a network driver publishes beside these GPUs.
     plugin_devices, unallocatable : tuple of (str, int)
         What it has of device plugins by resource, and how much of that no new pod can get.
     """
@@ -42,6 +44,12 @@ class NodeDevices:
     identities: Mapping[tuple[str, str], str] = field(default_factory=dict)
     taints: tuple[tuple[str, resource_slices.DeviceTaint], ...] = ()
     stand_ins: bool = False
+    nic_drivers: Mapping[str, str] = field(default_factory=dict)
+
+    def driver_of(self, device: str) -> str:
+        """Return the driver that publishes a device of the node."""
+        return self.nic_drivers.get(device, self.driver)
+
     plugin_devices: Amounts = field(default=(), kw_only=True)
     unallocatable: Amounts = field(default=(), kw_only=True)
 
@@ -142,4 +150,4 @@ def _identified(machine: NodeDevices) -> Iterator[devices.Gpu]:
     parents = {devices.whole_name(name): value for (name, key), value in known.items() if key == "parentUUID"}
     for gpu in machine.topology.gpus:
         uuid = known.get((gpu.name, "uuid"), parents.get(gpu.name, ""))
-        yield replace(gpu, uuid=uuid, fabric_id=known.get((gpu.name, "nvlinkDomain"), ""))
+        yield replace(gpu, uuid=uuid, fabric_id=known.get((gpu.name, "nvlinkDomain"), gpu.fabric_id))

@@ -14,10 +14,11 @@ import orjson
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model.devices import PARTITION_MARK
-from scheduler.model.resource_slices import fields, muster_reader, nvidia_reader
+from scheduler.model.resource_slices import fields, muster_reader, nvidia_reader, vendors
 from scheduler.objects import node_selection
 
-IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
+COMMON_IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
+IDENTITIES = (*COMMON_IDENTITIES, *vendors.IDENTITIES)
 """Attributes that differ from node to node; a selector can't be translated where it reads one."""
 
 MASKED = {"string": "?"}
@@ -259,23 +260,17 @@ def barring(entry: JsonObject) -> Iterator[DeviceTaint]:
 def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
     """Add what a slice says of its devices, taken apart."""
     annotations = item["metadata"].get("annotations") or {}
-    hidden = (*IDENTITIES, *(f"{bare.driver}/{name}" for name in IDENTITIES))
+    # A network driver keeps its addresses here: the claims that are left to kube-scheduler may select by them.
+    hidden = (*COMMON_IDENTITIES, *vendors.ACCELERATORS.get(bare.driver, vendors.DEFAULT).identities)
     skipped = {SKIPPED: item["spec"][SKIPPED]} if item["spec"].get(SKIPPED) else {}
     entries: list[JsonObject] = []
     identities: list[tuple[str, str, str]] = []
     taints: list[tuple[str, DeviceTaint]] = []
     for entry in item["spec"].get("devices") or ():
-        shared, name = {key: value for key, value in entry.items() if key != "taints"}, entry["name"]
-        body = entry.get("basic", entry)  # v1beta1 has one level more
-        attributes = dict(body.get("attributes") or {})
-        for key in hidden:
-            if key in attributes:
-                identities.append((name, key.rpartition("/")[2], _text(name, key, attributes[key])))
-                attributes[key] = MASKED
-        kept = {"attributes": attributes, **skipped}
-        shared |= {"basic": {**body, **kept, "taints": None}} if body is not entry else kept
+        shared, own = masked(entry, bare.driver, hidden, skipped)
         entries.append(shared)
-        taints.extend((name, taint) for taint in barring(body))
+        identities += own
+        taints.extend((entry["name"], taint) for taint in barring(entry.get("basic", entry)))
     data = orjson.dumps([str(annotations.get(muster_reader.ANNOTATION, "")), entries])
     if len(data) > MAX_BYTES:
         raise ValueError(f"{len(data)} bytes of devices, at most {MAX_BYTES} are read")
@@ -284,6 +279,33 @@ def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
     return replace(
         bare, content=_content(data), identities=tuple(identities), taints=tuple(taints), reach=reach, counters=counters
     )
+
+
+def masked(
+    entry: JsonObject, driver: str, hidden: Sequence[str], added: JsonObject | None = None
+) -> tuple[JsonObject, list[tuple[str, str, str]]]:
+    """Return a device entry without taints and some attributes, and these as (device, attribute, value).
+
+    Raises
+    ------
+    ValueError
+        One of them is no string.
+    """
+    shared, name = {key: value for key, value in entry.items() if key != "taints"}, entry["name"]
+    body = entry.get("basic", entry)  # v1beta1 has one level more
+    attributes, identities = dict(body.get("attributes") or {}), []
+    for key, short in _spellings(driver, tuple(hidden)):
+        if key in attributes:
+            identities.append((name, short, _text(name, key, attributes[key])))
+            attributes[key] = MASKED
+    kept = {"attributes": attributes, **(added or {})}
+    return shared | ({"basic": {**body, **kept, "taints": None}} if body is not entry else kept), identities
+
+
+@lru_cache(maxsize=64)
+def _spellings(driver: str, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    """Return the keys of some attributes without and with the driver's domain, each with its name."""
+    return tuple((prefix + name, name) for prefix in ("", f"{driver}/") for name in names)
 
 
 def _text(name: str, key: str, value: JsonObject) -> str:

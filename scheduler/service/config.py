@@ -88,6 +88,11 @@ class Config(pydantic.BaseModel):
         description="Extended resources that become claims in managed namespaces, with their device classes, joined by "
         "commas: nvidia.com/gpu=gpu.muster.dev.",
     )
+    extra_drivers: Annotated[str, pydantic.Field(pattern=r"^(\s*[a-z0-9][a-z0-9.-]*\s*(,|$))*$")] = pydantic.Field(
+        "",
+        description="DRA drivers whose whole devices are planned as GPUs, beside those of NVIDIA, AMD, Intel and Google; "
+        "joined by commas.",
+    )
     level_labels: str = pydantic.Field(
         "", description="Node labels of the topology, coarsest first, joined by commas; empty finds the usual ones."
     )
@@ -116,6 +121,11 @@ class Config(pydantic.BaseModel):
         """Return the device class of each extended resource that becomes a claim."""
         pairs = (pair.partition("=") for pair in self.extended_resources.split(",") if pair.strip())
         return {resource.strip(): device_class.strip() for resource, _, device_class in pairs}
+
+    @property
+    def further_drivers(self) -> tuple[str, ...]:
+        """Return the names in `extra_drivers`."""
+        return tuple(name.strip() for name in self.extra_drivers.split(",") if name.strip())
 
     @property
     def patience(self) -> float:

@@ -38,6 +38,7 @@ class Reason(enum.Enum):
     ROOM_OFFERED = ("RoomOffered", "Normal", "Planning")
     GANG_INCOMPLETE = ("GangIncomplete", "Warning", "Following")
     GANG_REJECTED = ("GangRejected", "Warning", "Planning")
+    GANG_NOT_PLANNED = ("GangNotPlanned", "Warning", "Reading")
     GANG_INVALID = ("GangInvalid", "Warning", "Reading")
     GANG_ROLLED_BACK = ("GangRolledBack", "Warning", "Writing")
     GANG_NOT_BOUND = ("GangNotBound", "Warning", "Binding")

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from scheduler.cluster import fleet, foreign_usage, ownership, shared_claims, world
 from scheduler.model import requests
+from scheduler.model.resource_slices import vendors
 from scheduler.objects import claims, pods
 from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, plans
@@ -42,8 +43,8 @@ def grant_of(
         return of_plugin
     own = claims_of(known, pod)
     plans = known.live.options.plans
-    held_rows = (row for claim in own.values() for row in claim.rows or () if plans(row))
-    pools = foreign_usage.by_pool(held_rows)
+    rows = (row for claim in own.values() if claim.rows and any(map(plans, claim.rows)) for row in claim.rows)
+    pools = foreign_usage.by_pool(row for row in rows if plans(row) or row.driver in vendors.NICS)
     planned = (known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known))
     allocated = all(claim is not None and claim.rows is not None for claim in planned)
     node = pod.node or next(iter(pools), "")
@@ -75,10 +76,19 @@ def standing(known: world.World, workload: observed_gangs.ObservedGang, compiled
     planned = []
     for member in workload.members:
         own = claims_of(known, member.pod).values()
-        had = tuple(plans.PlannedClaim(claim.name, claim.uid, claim.rows) for claim in own if claim.rows is not None)
+        had = tuple(
+            plans.PlannedClaim(claim.name, claim.uid, claim.rows)
+            for claim in own
+            if claim.rows is not None and not _has_only_nics(claim)
+        )
         node = member.pod.node or next((claim.node for claim in own if claim.node), member.pod.place)
         planned.append(plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had))
     return plans.Plan(workload.identity, tuple(planned), 0)
+
+
+def _has_only_nics(claim: claims.Claim) -> bool:
+    """Return whether a claim has only NICs of a network driver: it holds these by itself, and no grant has them."""
+    return bool(claim.rows) and all(row.driver in vendors.NICS for row in claim.rows or ())
 
 
 def unplugged(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:

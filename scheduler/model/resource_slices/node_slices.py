@@ -16,7 +16,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from scheduler.model import claims, devices, nodes
-from scheduler.model.resource_slices import device_attributes, device_order, fields, muster_reader, nvidia_reader
+from scheduler.model.resource_slices import (
+    device_attributes,
+    device_order,
+    fields,
+    muster_reader,
+    nvidia_reader,
+    vendors,
+    whole_reader,
+)
 
 API_VERSION = "resource.k8s.io/v1"
 
@@ -144,7 +152,8 @@ def decode(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
     Parameters
     ----------
     slices : iterable of mapping
-        Objects of ``resource.k8s.io`` v1, v1beta2 or v1beta1 of our driver or of NVIDIA's; older generations are ignored.
+        Objects of ``resource.k8s.io`` v1, v1beta2 or v1beta1 of our driver, of NVIDIA's, or of one in
+        `vendors.ACCELERATORS`, whose whole devices count. Older generations are ignored.
 
     Returns
     -------
@@ -157,8 +166,10 @@ def decode(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
         Names slice, device and field. Unknown attributes are no error.
     """
     items = fields.newest(slices)
-    published = fields.devices(items)
-    if items[0]["spec"].get("driver") == nvidia_reader.DRIVER:
+    driver, published = items[0]["spec"].get("driver"), fields.devices(items)
+    if driver in vendors.ACCELERATORS:
+        return whole_reader.topology(fields.pool_name(items[0]), whole_reader.whole(published))
+    if driver == nvidia_reader.DRIVER:
         return nvidia_reader.topology(fields.pool_name(items[0]), published)
     return muster_reader.topology(fields.pool_name(items[0]), published, _annotation(items))
 

@@ -334,6 +334,12 @@ class Executor(gang_reports.GangReports):
         for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
 
+    def say_not_planned(self, pod: pods.Pod, text: str) -> None:
+        """Muster tracks no gang for these pods, so one of them and its controller get the Event."""
+        owners = [kubernetes_events.Subject.owner(pod.namespace, pod.owner)] if pod.owner.uid else []
+        for subject in (*owners, kubernetes_events.Subject.pod(pod)):
+            self.recorder.record(subject, kubernetes_events.Reason.GANG_NOT_PLANNED, text)
+
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
         """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.
 

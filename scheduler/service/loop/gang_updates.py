@@ -8,7 +8,7 @@ from scheduler.lifecycle import adoptions, late_writes, outcomes, patience, queu
 from scheduler.lifecycle.holds import gated_members, stale_gangs
 from scheduler.lifecycle.phases import gang_ends, incomplete_gangs, inherited_claims, running_gangs
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.messages import report_messages
+from scheduler.messages import report_messages, unplanned_devices
 from scheduler.objects import pods
 from scheduler.service.loop import decisions, executors
 from scheduler.workloads import identities, observed_gangs, operators, outlines
@@ -26,12 +26,15 @@ class GangSync:
         When to report that a pod has no rank; infinite once it is reported.
     _without_level : set of gang key
         Groups without devices for which it was reported that their level does not hold.
+    _not_planned : set of gang key
+        Gangs for which it was reported that Muster plans none of their devices.
     """
 
     core: decisions.Decisions
     _late: late_writes.LateWrites = field(default_factory=late_writes.LateWrites)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
+    _not_planned: set[str] = field(default_factory=set, init=False)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
 
@@ -128,6 +131,8 @@ class GangSync:
         core.executor.say_missing_volumes(identity.key)
         if not seen and identity.kind != "Pod":
             self._report_without_level(identity)
+        if identity.kind != "Pod" and all(each.gang is None for each in seen):
+            self._report_not_planned(identity)
         core.run(gated_members.ungate(core, identity, now), now)
 
     def _only_grows(self, key: str) -> bool:
@@ -161,6 +166,16 @@ class GangSync:
         elif identity.key not in self._without_level:
             self._without_level.add(identity.key)
             self.core.executor.say_without_level(*affected)
+
+    def _report_not_planned(self, identity: observed_gangs.Identity) -> None:
+        """Report once that kube-scheduler starts a gang pod by pod, since its devices are none that Muster plans."""
+        known = self.core.known
+        found = unplanned_devices.find(known, known.gangs.members(identity.key))
+        if found is None:
+            self._not_planned.discard(identity.key)
+        elif identity.key not in self._not_planned:
+            self._not_planned.add(identity.key)
+            self.core.executor.say_not_planned(*found)
 
     def _report_unranked(
         self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float

@@ -173,7 +173,8 @@ class Term:
     def _options(self) -> fleet.Options:
         labels = tuple(label.strip() for label in self.config.level_labels.split(",") if label.strip())
         domains = fabric_file.read(Path(self.config.fabric)) if self.config.fabric else node_domains.Paths()
-        return fleet.Options(level_labels=labels, paths=domains, claimed=self.config.claimed_resources)
+        drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *self.config.further_drivers)))
+        return fleet.Options(labels, domains, drivers, self.config.claimed_resources)
 
     def _settings(self) -> control_loop.Settings:
         return control_loop.Settings(

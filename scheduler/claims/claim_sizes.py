@@ -1,0 +1,45 @@
+"""Drivers that prepare a claim only if it has all devices of its node, as Google's does with TPU chips."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from scheduler.claims import device_catalog, needs
+from scheduler.model import reasons
+from scheduler.model.resource_slices import vendors
+
+
+def narrowed(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> list[needs.Need]:
+    """Return needs without the nodes whose driver demands another number of devices in one claim.
+
+    Raises
+    ------
+    RequestError
+        That leaves no node (`passing`).
+    """
+    sizes = {row: size for row, shape in enumerate(catalog.shapes) if (size := _claim_size(shape))}
+    return [_narrowed(need, wanted, sizes, catalog) if sizes and need.kind == "gpu" else need for need in wanted]
+
+
+def _claim_size(shape: device_catalog.Shape) -> int:
+    """Return how many devices a claim must have on machines of a shape, 0 for any number."""
+    attribute = vendors.of(shape.driver).claim_size
+    gpus = [device for device in shape.devices.values() if device.kind == "gpu"] if attribute else []
+    stated = gpus[0].seen.attributes.get(shape.driver, {}).get(attribute) if gpus else 0
+    return stated if isinstance(stated, int) else len(gpus)  # the driver leaves out a chip that has failed
+
+
+def _narrowed(
+    need: needs.Need, wanted: Sequence[needs.Need], sizes: dict[int, int], catalog: device_catalog.Catalog
+) -> needs.Need:
+    count = sum(other.count for other in wanted if (other.claim, other.kind) == (need.claim, "gpu"))
+    suiting = [row for row, names in enumerate(catalog.match(need.wanted).devices) if names]
+    refusing = [row for row in suiting if sizes.get(row, count) != count]
+    if refusing and refusing == suiting:
+        numbers = " or ".join(map(str, sorted({sizes[row] for row in refusing})))
+        problem = (
+            f"the claim has {reasons.counted(count, 'device')}, and {catalog.shapes[refusing[0]].driver} prepares only a "
+            f"claim for all {numbers} of a node; ask for that count, or write allocationMode: All"
+        )
+        raise needs.RequestError(need.where, problem, passing=True)
+    nodes = (machine.topology.name for row in refusing for machine in catalog.machines[row])
+    return replace(need, closed=tuple(sorted({*need.closed, *nodes})))

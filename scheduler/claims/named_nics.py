@@ -1,0 +1,38 @@
+"""Requests of one pod that each select their own NICs, such as one for each rail by its subnet.
+
+The engine chooses all NICs of a pod from one set. That is exact for such requests where they leave no choice: the pod then
+takes every NIC that any of them selects.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from scheduler.claims import device_catalog, needs
+from scheduler.model import node_admission
+
+
+def differ(wanted: Sequence[needs.Need]) -> bool:
+    """Return whether the requests of a pod mean different NICs of some node."""
+    return len({tuple(name for name in need.closed if "/" in name) for need in wanted if need.kind == "nic"}) > 1
+
+
+def joined(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> Sequence[needs.Need]:
+    """Return needs whose NICs are chosen from one set; unchanged if they are already, or leave a choice on some node."""
+    if not differ(wanted):
+        return wanted
+    matches = [(catalog.match(need.wanted), need.count) for need in wanted if need.kind == "nic"]
+    closed = []
+    for row, machines in enumerate(catalog.machines):
+        for node in (machine.topology for machine in machines):
+            asked = Counter[frozenset[str]]()
+            for match, count in matches:
+                asked[match.own.get(node.name, match.devices[row])] += count
+            selected = frozenset[str]().union(*asked)
+            if any(len(names) < count for names, count in asked.items()) or len(selected) < asked.total():
+                closed.append(node.name)
+            elif any(len(names) > count for names, count in asked.items()):
+                return wanted
+            elif others := {nic.device_name for nic in node.nics} - selected:
+                closed.append(node_admission.gpus_of(node.name, others))
+    return [replace(need, closed=tuple(sorted(closed))) if need.kind == "nic" else need for need in wanted]

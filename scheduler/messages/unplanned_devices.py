@@ -1,0 +1,49 @@
+"""Finds gangs of managed namespaces that kube-scheduler starts pod by pod, since Muster plans none of their devices."""
+
+from collections.abc import Sequence
+
+from scheduler.claims import claim_drivers
+from scheduler.cluster import ownership, world
+from scheduler.model import nodes
+from scheduler.model.resource_slices import nvidia_reader, vendors
+from scheduler.objects import claims, pods
+
+
+def find(known: world.World, members: Sequence[pods.Pod]) -> tuple[pods.Pod, str] | None:
+    """Return the first pod with such a claim and what to tell it; None for a single pod, or one that is not Muster's."""
+    living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
+    if len(living) < 2 or not known.managed(living[0].namespace):
+        return None
+    claiming = [pod for pod in living if pod.claims]
+    if any(pod.plugin_devices for pod in living) or not all(
+        ownership.wants_other_devices(pod, known) for pod in claiming
+    ):
+        return None
+    for pod in claiming:
+        for claim, request in ownership.all_requests(pod, known):
+            if not (way := next(iter(request.alternatives), request)).admin:
+                return pod, (
+                    f"Muster does not hold this gang together, so its pods may start in part: claim {claim} asks for "
+                    f"class {way.device_class}, and {_why(way, known)}"
+                )
+    return None
+
+
+def _why(request: claims.Request, known: world.World) -> str:
+    groups = claim_drivers.supply(claim_drivers.kind_of(request), known.device_classes(), known.live.catalog()).groups
+    driver = min((device.driver for group in groups[:1] for device in group.devices), default="")
+    if not driver:
+        return "no driver that Muster plans publishes such devices"
+    if driver in vendors.NICS:
+        return f"Muster plans the NICs of {driver} only in one claim with GPUs"
+    if driver == nvidia_reader.DRIVER:
+        return "Muster does not plan GPUs for virtual machines"
+    if driver not in known.options.drivers:
+        return (
+            f"Muster does not plan the devices of {driver}; if they are whole accelerators, add the driver to "
+            "--extra-drivers of the scheduler"
+        )
+    return (
+        f"of {driver} Muster plans no partitions or shares: only whole devices in the pool of their node, at most "
+        f"{nodes.MAX_GPUS}, where no other driver or device plugin gives out that node's GPUs"
+    )

@@ -1,0 +1,84 @@
+"""The slices of the drivers in `vendors`: which of their devices Muster plans, and a network driver's NICs on a node."""
+
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import replace
+from functools import lru_cache
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model.resource_slices import fields, vendors, whole_reader
+from scheduler.objects import node_devices, resource_slices
+from scheduler.objects.resource_slices import Content, ResourceSlice
+
+Entries = Mapping[str, tuple[str, JsonObject]]
+"""Driver and entry of each device, by its name."""
+
+
+def whole(part: ResourceSlice) -> ResourceSlice:
+    """Return a slice with only its whole devices."""
+    names, content, _ = _split(part.driver, part.content)
+    return replace(part, content=content, taints=tuple(taint for taint in part.taints if taint[0] in names))
+
+
+def rest(part: ResourceSlice) -> ResourceSlice | None:
+    """Return a slice without its whole devices, None if it has no others."""
+    *_, content = _split(part.driver, part.content)
+    return content and replace(part, content=content)
+
+
+def count_whole(parts: Sequence[ResourceSlice]) -> int:
+    """Return how many whole devices the newest slices of a driver have on a node; 0 unless they are the node's pool."""
+    if any(part.pool != part.node for part in parts):
+        return 0
+    generation = max(part.generation for part in parts)
+    return sum(len(_split(part.driver, part.content)[0]) for part in parts if part.generation == generation)
+
+
+@lru_cache(maxsize=4096)
+def _split(driver: str, content: Content) -> tuple[frozenset[str], Content, Content | None]:
+    """Return the names of the whole devices, their entries, and those of the others."""
+    entries = content.entries()
+    try:
+        names = frozenset(device.name for device in whole_reader.whole(fields.devices([_item(driver, entries)])))
+    except fields.SliceError:
+        names = frozenset()
+    kept = [entry for entry in entries if entry["name"] in names]
+    others = [entry for entry in entries if entry["name"] not in names]
+    return names, resource_slices.content_of(kept), resource_slices.content_of(others) if others else None
+
+
+def _item(driver: str, entries: Sequence[JsonObject]) -> JsonObject:
+    return {"spec": {"driver": driver, "devices": list(entries)}}
+
+
+def nic_entries(parts: Sequence[ResourceSlice]) -> Entries:
+    """Return the whole devices in the slices of one network driver on a node; none while these can't be read."""
+    try:
+        current = resource_slices.newest(parts) if count_whole(parts) else []
+    except fields.SliceError:
+        return {}
+    return {entry["name"]: (part.driver, entry) for part in current for entry in whole(part).content.entries()}
+
+
+def with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
+    """Return a node with the NICs of network drivers beside its GPUs; without any, if one of them can't be read."""
+    try:
+        return _with_nics(machine, entries, in_use)
+    except ValueError:
+        return machine
+
+
+def _with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
+    items = [_item(driver, [entry]) for driver, entry in entries.values()]
+    topology = whole_reader.with_nics(machine.topology, fields.devices(items), in_use)
+    drivers = {nic.device_name: nic.driver for nic in topology.nics if nic.driver}
+    shared, identities = [], dict(machine.identities)
+    for name, driver in drivers.items():
+        entry, own = resource_slices.masked(entries[name][1], driver, vendors.of(driver).identities)
+        shared.append(entry)
+        identities |= {(name, attribute): value for _, attribute, value in own}
+    contents = (*machine.contents, resource_slices.content_of(shared))
+    return (
+        replace(machine, topology=topology, contents=contents, identities=identities, nic_drivers=drivers)
+        if shared
+        else machine
+    )
