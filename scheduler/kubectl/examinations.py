@@ -8,7 +8,7 @@ from urllib import parse
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import errors
-from scheduler.installation import observer_findings
+from scheduler.installation import kueue_findings, observer_findings
 from scheduler.kubectl import health_checks, installation_preview, support_bundles, tables
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
@@ -33,6 +33,8 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
             findings, changes = await installation_preview.preview(api, whole.namespace)
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
+        if changes or not absent:
+            findings += await kueue_findings.examine(api, whole.namespace)
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
     answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
     answer |= {"changes": changes} if changes else {}

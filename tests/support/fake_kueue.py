@@ -41,16 +41,17 @@ def definition(plural: str, kind: str, scope: str = "Cluster") -> dict[str, Any]
 @pytest.fixture
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path) as cluster:
-        kinds = (("workloads", "Workload", "Namespaced"), ("admissionchecks", "AdmissionCheck"))
-        for kind in (*kinds, ("resourceflavors", "ResourceFlavor"), ("topologies", "Topology")):
-            await cluster.api.create(
-                paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition(*kind)
-            )
-        await create(
-            cluster, "admissionchecks", "AdmissionCheck", CHECK, {"controllerName": admission_check.CONTROLLER}
-        )
-        await create(cluster, "resourceflavors", "ResourceFlavor", "plain", {})
+        await install(cluster)
         yield cluster
+
+
+async def install(cluster: live.Cluster) -> None:
+    """Create Kueue's kinds, Muster's check and a flavor."""
+    kinds = (("workloads", "Workload", "Namespaced"), ("admissionchecks", "AdmissionCheck"))
+    for kind in (*kinds, ("resourceflavors", "ResourceFlavor"), ("topologies", "Topology")):
+        await cluster.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition(*kind))
+    await create(cluster, "admissionchecks", "AdmissionCheck", CHECK, {"controllerName": admission_check.CONTROLLER})
+    await create(cluster, "resourceflavors", "ResourceFlavor", "plain", {})
 
 
 async def create(home: live.Cluster, plural: str, kind: str, name: str, spec: dict[str, Any], space: str = "") -> Any:
