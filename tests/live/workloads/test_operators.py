@@ -1,0 +1,137 @@
+"""The real MPI operator, training operator and KubeRay with their default settings, and manifests that say nvidia.com/gpu."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+
+import pytest
+
+from scheduler.common.apiserver import client
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from tests.live import audit, queues, sites, teams, work
+from tests.support.operator_manifests import annotated, mpi_job, pytorch_job, ray_cluster, ray_job, worker_group
+from tests.testbed import clusters, fixtures
+from tests.testbed.controllers import manifests, operators
+from tests.testbed.fleet import presets
+
+CLASS = "gpu.muster.dev"
+FLEET = presets.Fleet("e2e", ((presets.Rack("hgx-h100", 2), presets.Rack("hgx-h100", 2)),))
+FRAMEWORKS = ("kubeflow.org/mpijob", "kubeflow.org/pytorchjob", "ray.io/raycluster", "ray.io/rayjob")
+
+WORKLOADS = {
+    "mpijob": (mpi_job("g", 2), 3),
+    "mpijob-late-launcher": (mpi_job("g", 2, launcherCreationPolicy="WaitForWorkersReady"), 3),
+    "pytorchjob": (pytorch_job("g", 1), 2),
+    "raycluster": (ray_cluster("g", worker_group("gpus", 1, numOfHosts=2)), 3),
+    "rayjob": (ray_job("g", worker_group("gpus", 2), shutdownAfterJobFinishes=True), 4),
+}
+"""Each has two pods that fill a node, and so many pods in all."""
+
+
+@pytest.fixture(scope="module")
+def site(kubernetes_version: str) -> Iterator[sites.Site]:
+    """The operators and their CRDs come when Muster runs already."""
+    fixtures.require(real_nodes=False)
+    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
+        made = sites.of(home, FLEET)
+        made.start((), f"--extended-resources={queues.GPU}={CLASS}", "--preempt=execute")
+        for name in operators.PROJECTS:
+            operators.start(name, home)
+        queues.start_kueue(made, CLASS, FRAMEWORKS)
+        yield made
+        print(audit.replayed(made.audit))
+
+
+@pytest.fixture
+async def team(site: sites.Site) -> AsyncIterator[teams.Team]:
+    async with await client.Client.connect(site.home.kubeconfig) as api, teams.Team.open(site, api) as opened:
+        yield opened
+        for item, _ in reversed(WORKLOADS.values()):
+            await api.delete(opened.path(item["apiVersion"], f"{item['kind'].lower()}s"), propagation="Background")
+
+
+async def with_gpus(team: teams.Team) -> list[JsonDict]:
+    """Return the living pods of the workload that ask for GPUs."""
+    own = (pod for pod in await team.pods() if teams.alive(pod) and pod["metadata"].get("ownerReferences"))
+    return [pod for pod in own if pod["spec"].get("resourceClaims")]
+
+
+async def fill_a_node_of_each_rack(team: teams.Team) -> None:
+    racks = sorted({node["metadata"]["labels"][work.RACK] for node in await team.nodes()})
+    await team.create(work.pod(f"other-{n}", nodeSelector={work.RACK: rack}) for n, rack in enumerate(racks))
+    await team.bound(2)
+
+
+async def waits_whole(team: teams.Team, text: str) -> None:
+    """Wait until the status of a gang has some words, and check that its pods have neither nodes nor devices."""
+
+    async def says() -> bool:
+        return text in str([each.get("status") for each in await team.list(names.API_VERSION, names.PLURAL)])
+
+    await team.until(says)
+    assert [pod["spec"].get("nodeName") for pod in await with_gpus(team)] == [None, None]
+    assert all(name.startswith("other-") for name in await team.devices())
+
+
+@pytest.mark.parametrize("kind", WORKLOADS)
+async def test_a_gang_waits_whole_starts_in_one_rack_and_gets_a_lost_pod_back(team: teams.Team, kind: str) -> None:
+    item, pods = WORKLOADS[kind]
+    await fill_a_node_of_each_rack(team)
+    await team.apply(annotated(item, work.IN_ONE_RACK))
+    await waits_whole(team, "no rack")
+
+    await team.delete("v1", "pods", "other-1")
+    await team.bound(pods + 1)
+    first = await with_gpus(team)
+    assert len(await team.racks(first)) == 1
+
+    await team.api.delete(team.path("v1", "pods", first[-1]["metadata"]["name"]), grace_s=0)
+    await team.bound(pods + 1)
+    assert {pod["spec"]["nodeName"] for pod in await with_gpus(team)} == {pod["spec"]["nodeName"] for pod in first}
+
+
+async def test_a_ray_job_keeps_its_head_through_a_preemption(team: teams.Team) -> None:
+    urgent = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "urgent"}, "value": 9}
+    await manifests.apply(team.api, [urgent])
+    item, pods = WORKLOADS["rayjob"]
+    await team.apply(item)
+    before = await team.bound(pods)
+    others = work.gang("other", 3)
+    await team.create(pod | {"spec": pod["spec"] | {"priorityClassName": "urgent"}} for pod in others)
+    await team.bound_of("other")
+    await waits_whole(team, "lacks")
+
+    for pod in others:
+        await team.delete("v1", "pods", pod["metadata"]["name"])
+    after = await team.bound(pods)
+    assert sum("-head-" in name for name in before.keys() & after.keys()) == 1
+
+
+@pytest.mark.parametrize("kind", ["mpijob", "pytorchjob", "rayjob"])
+async def test_a_queued_job_is_one_gang_with_its_own_annotations(team: teams.Team, kind: str) -> None:
+    item, pods = WORKLOADS[kind]
+    await queues.create(team, 32)
+    await team.create([work.pod("other-0")])
+    await team.bound(1)
+    item = annotated(item, work.IN_ONE_RACK)
+    await team.apply(item | {"metadata": item["metadata"] | {"labels": queues.QUEUED}})
+    await team.bound(pods + 1)
+    [placement] = await team.list(names.API_VERSION, names.PLURAL)
+    assert len(await team.racks(await team.planned(placement["metadata"]["name"], 2))) == 1
+
+
+@pytest.fixture
+def kuberay_for_another_scheduler(site: sites.Site) -> Iterator[None]:
+    site.home.parts.stop("kuberay")
+    operators.start("kuberay", site.home, "--batch-scheduler=scheduler-plugins")
+    yield
+    site.home.parts.stop("kuberay")
+    operators.start("kuberay", site.home)
+
+
+async def test_pods_of_a_scheduler_that_does_not_exist_get_no_gpus(
+    kuberay_for_another_scheduler: None, team: teams.Team
+) -> None:
+    await team.apply(WORKLOADS["raycluster"][0])
+    await waits_whole(team, "no scheduler scheduler-plugins")
