@@ -51,6 +51,7 @@ def ignored_pods(ctx: Context, scheduler: str) -> list[pods.Pod]:
             continue
         if pod.node or scheduler_signs.is_refused(pod):
             return []
-        if not (pod.gates or pod.gone or pod.deleting or pod.volumes or pod.group):
+        is_ready = not pod.gates and (pod.released or not pod.has_devices)
+        if is_ready and not (pod.gone or pod.deleting or pod.volumes or pod.group):
             ignored.append(pod)
     return ignored

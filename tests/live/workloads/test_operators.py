@@ -99,7 +99,7 @@ async def test_a_ray_job_keeps_its_head_through_a_preemption(team: teams.Team) -
     before = await team.bound(pods)
     others = work.gang("other", 3)
     await team.create(pod | {"spec": pod["spec"] | {"priorityClassName": "urgent"}} for pod in others)
-    await team.bound_of("other")
+    await team.planned("gang-other", 3)
     await waits_whole(team, "lacks")
 
     for pod in others:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
+from typing import Any
 
 from scheduler.common.apiserver import client
 from tests.testbed import build
@@ -31,7 +32,7 @@ PROJECTS = {
         tuple(f"--enable-scheme={kind}" for kind in TRAINING_KINDS),
         without=("mpijobs.kubeflow.org",),  # the MPI operator has another version under that name
     ),
-    "kuberay": Project("config/default"),
+    "kuberay": Project("config/default", without=("raycronjobs.ray.io",)),
 }
 
 
@@ -48,6 +49,17 @@ def start(name: str, home: controller.Cluster, *flags: str) -> process.Process:
 async def _install(home: controller.Cluster, name: str) -> None:
     project = PROJECTS[name]
     objects = manifests.rendered(build.kubectl(), build.operators_program().parent / name / project.kustomization)
-    objects = [each for each in objects if each["metadata"]["name"] not in project.without]
+    objects = [_without_pod_schemas(each) for each in objects if each["metadata"]["name"] not in project.without]
     async with await client.Client.connect(home.kubeconfig) as api:
         await controller.install(api, home, home.folder / name, objects)
+
+
+def _without_pod_schemas(value: Any) -> Any:
+    """Return a CRD that takes any pod spec. These schemas are megabytes, on which the API server spends many seconds."""
+    if isinstance(value, list):
+        return list(map(_without_pod_schemas, value))
+    if not isinstance(value, dict):
+        return value
+    if "containers" in (value.get("properties") or ()):
+        return {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    return {key: _without_pod_schemas(inner) for key, inner in value.items()}
