@@ -41,8 +41,9 @@ class Better:
     def cause(self) -> Cause:
         """Return what the gang waits for."""
         wait_s = self.until - self.since
-        reason = "FasterAssumedLinks" if self.assumed else "FasterLinks"
-        return Cause.of(reason, wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
+        if self.assumed:
+            return Cause.of("FasterAssumedLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
+        return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
 
 
 def wait_for(

@@ -8,7 +8,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.installation import findings, node_owners
 from scheduler.installation.findings import Finding
 from scheduler.model import claims, other_owners, reasons
-from scheduler.model.resource_slices import nvidia_reader
+from scheduler.model.resource_slices import vendors
 
 DRIVER_PODS = "app.kubernetes.io/name=muster-dra-driver"
 
@@ -136,9 +136,10 @@ def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) ->
     if standing_by:
         observation = f"stands by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
         return Finding("driver", "ok", observation, hand_over(standing_by[0]))
-    nvidia = sum(bool(node.devices_of(nvidia_reader.DRIVER)) for node in seen.nodes.values())
-    if nvidia and not seen.drivers and not seen.unready:
-        planned = f"Muster plans the GPUs that {nvidia_reader.DRIVER} publishes on {reasons.counted(nvidia, 'node')}"
+    others = {name: sum(bool(node.devices_of(name)) for node in seen.nodes.values()) for name in vendors.PLANNED}
+    if any(others.values()) and not seen.drivers and not seen.unready:
+        each = (f"{name} publishes on {reasons.counted(count, 'node')}" for name, count in others.items() if count)
+        planned = f"Muster plans the GPUs that {', and that '.join(each)}"
         return Finding("driver", "ok", f"runs on no node; {planned}")
     remedy = f"see kubectl -n {namespace} get pods, and `muster-dra-driver doctor` in one of the driver's"
     return Finding("driver", "warn", "no devices are published", remedy)

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from scheduler.installation import device_protection, findings, node_findings, node_owners
 from scheduler.installation.findings import Finding
 from scheduler.model import claims, names, reasons
-from scheduler.model.resource_slices import nvidia_reader
+from scheduler.model.resource_slices import vendors
 
 MANUAL = node_findings.MANUAL
 
@@ -66,7 +66,7 @@ def other_devices(
 ) -> Iterator[Finding]:
     """Yield what becomes of the devices of other DRA drivers."""
     for driver, devices in drivers.items():
-        planned = driver == nvidia_reader.DRIVER
+        planned = driver in vendors.PLANNED
         if devices.owned:
             tainted = f"the devices of {driver} on {findings.some(devices.owned)} have the taint {names.OWNED}"
             if planned:

@@ -136,8 +136,8 @@ def product(labels: Labels) -> devices.GpuModel:
 def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:
     """Return a node with so many GPUs, without CPU, memory and labels.
 
-    It has the links and NICs of the machine model that `names.MACHINE_MODEL` names, or else of the only one with these GPUs.
-    Without such a model it has none.
+    It is assumed to have the links and NICs of the machine model that `names.MACHINE_MODEL` names, or else of the only
+    one with these GPUs. Without such a model its links are unknown.
 
     Raises
     ------
@@ -154,13 +154,14 @@ def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:
     model, kind = product(labels), labels.get(names.MACHINE_MODEL, "")
     if kind not in catalog.KINDS or len(_template(kind).gpus) != gpus:
         kind = gpu_products.machine(model, gpus)
+    clique = "" if labels.get(levels.CLIQUE, "").startswith(levels.NO_CLUSTER) else labels.get(levels.CLIQUE, "")
     if not kind:
-        plain = tuple(devices.Gpu(index, model, f"{name}/{index}") for index in range(gpus))
+        joined = tuple(devices.Gpu(index, model, f"{name}/{index}", fabric_id=clique) for index in range(gpus))
         prefix = "" if model.name in gpu_models.MODELS else "extended-"
-        return nodes.NodeTopology(name, f"{prefix}{gpus}x{model.name}", gpus=plain)
+        return nodes.NodeTopology(name, f"{prefix}{gpus}x{model.name}", gpus=joined, links=nodes.Links.UNKNOWN)
     made = catalog.build(kind, name)
-    joined = tuple(replace(gpu, fabric_id=labels.get(levels.CLIQUE, "")) for gpu in made.gpus)
-    return replace(made, gpus=joined, labels=(), cpu_milli=0, memory_mib=0)
+    joined = tuple(replace(gpu, fabric_id=clique) for gpu in made.gpus)
+    return replace(made, gpus=joined, labels=(), cpu_milli=0, memory_mib=0, links=nodes.Links.ASSUMED)
 
 
 @functools.cache

@@ -107,7 +107,10 @@ def sheets(story: explanations.Explanation, driven: replay.Replay) -> list[sheet
         facts = [
             ("placed", f"{len(made.grants)} of {made.gang.size} pods on {len(made.nodes)} nodes"),
             ("tightest domain", f"{made.level} {made.domain}"),
-            ("predicted bandwidth", units.bandwidth(made.bandwidth_mb_s)),
+            (
+                "predicted bandwidth",
+                units.bandwidth(made.bandwidth_mb_s) + (" (links assumed)" if made.links_assumed else ""),
+            ),
         ]
         nodes = driven.scored.topology.nodes
         where = [(str(rank), role.name, nodes[g.node].name, _devices(g)) for rank, role, g in made.members()]

@@ -20,7 +20,7 @@ from scheduler.service import config
 from simulator import faults, scenario, settings
 from simulator.collectives import recordings, runtimes
 from simulator.commands import console
-from simulator.fleet import fleets
+from simulator.fleet import fleets, machines
 from simulator.planning import demands
 from simulator.report import provenance
 from simulator.trace import column_maps, content, jobs, pods, samples, summary, synthetic, traces, workloads
@@ -246,6 +246,7 @@ def read(given: Arguments) -> Inputs:
     if made is not None and not given.keep_impossible:
         refuse_impossible(made, path, fleet)
     console.note([*(made.notes if made else ()), *fleets.notes(fleet), *(missing_gpus(made, fleet) if made else ())])
+    console.note(machines.link_notes(fleet.nodes()))
     if made is not None and given.queue not in ("fifo", "skip"):
         console.note([summary.declarations(made)])
     quotas = settings.quotas(given.quota) if given.quota else ()

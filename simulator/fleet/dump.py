@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities
-from scheduler.model.resource_slices import node_slices
-from simulator.fleet import fleet_documents
+from scheduler.model.resource_slices import fields
+from simulator.fleet import device_sources, fleet_documents
 from simulator.trace import content
 from simulator.trace.formats import kubernetes
 
@@ -37,7 +37,7 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
     Notes
     -----
     CPU and memory are what the node can allocate, less nothing: a dump of nodes does not show what runs there. Nodes that
-    take no pods are left out, and `fleets.notes` names them.
+    take no pods are left out, and `fleets.notes` names them, and each driver whose devices are left out.
     """
     items = _items(file, data)
     for kind in dict.fromkeys(str(item.get("kind")) for item in items):
@@ -59,7 +59,10 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
         raise fleet_documents.FleetError("two nodes have this name", file=file, field="metadata.name", value=twice)
     made = _fabric(file, by_name, level_labels)
     names = [_name(file, index, item) for index, item in enumerate(closed)]
-    made.graph.graph[NOTES] = tuple(f"left out, as it is cordoned or not ready: {name}" for name in names)
+    made.graph.graph[NOTES] = (
+        *(f"left out, as it is cordoned or not ready: {name}" for name in names),
+        *devices.notes(),
+    )
     return made
 
 
@@ -87,26 +90,23 @@ def _items(file: str, data: bytes) -> list[Item]:
     return objects
 
 
-def _devices(file: str, items: list[Item]) -> dict[str, list[nodes.NodeTopology]]:
-    """Return what the ResourceSlices say about each node, one entry per driver."""
-    parts: dict[str, list[nodes.NodeTopology]] = {}
+def _devices(file: str, items: list[Item]) -> device_sources.Sources:
     try:
-        for group in node_slices.pools(items).values():
-            owner = str(group[0].get("spec", {}).get("nodeName", ""))
-            if owner:
-                parts.setdefault(owner, []).append(node_slices.decode(group))
+        return device_sources.read(items)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise fleet_documents.FleetError(f"ResourceSlice: {error}", file=file) from error
-    return parts
 
 
-def _node(file: str, index: int, item: Item, devices: dict[str, list[nodes.NodeTopology]]) -> nodes.NodeTopology:
+def _node(file: str, index: int, item: Item, devices: device_sources.Sources) -> nodes.NodeTopology:
     """Return one node with its devices."""
     name = _name(file, index, item)
     labels = _mapping(file, name, item["metadata"], "labels")
     allocatable = _mapping(file, name, _mapping(file, name, item, "status"), "allocatable")
-    parts = devices.get(name) or [_extended(file, name, labels, allocatable)]
-    machine = max(parts, key=lambda part: len(part.gpus))
+    texts = {str(key): str(value) for key, value in labels.items()}
+    try:
+        machine = devices.machine(name, texts, lambda: _extended(file, name, texts, allocatable))
+    except fields.SliceError as error:
+        raise fleet_documents.FleetError(f"ResourceSlice: {error}", file=file) from error
     try:
         return replace(
             machine,
@@ -114,14 +114,13 @@ def _node(file: str, index: int, item: Item, devices: dict[str, list[nodes.NodeT
             cpu_milli=quantities.milli(allocatable.get("cpu", 0)),
             memory_mib=quantities.mib(allocatable.get("memory", 0)),
             max_pods=int(quantities.parse(allocatable.get("pods", machine.max_pods))),
-            nics=machine.nics or next((part.nics for part in parts if part.nics), ()),
-            labels=tuple((str(key), str(value)) for key, value in labels.items()),
+            labels=tuple(texts.items()),
         )
     except ValueError as error:
         raise fleet_documents.FleetError(f"node {name}: {error}", file=file, field="status.allocatable") from error
 
 
-def _extended(file: str, name: str, labels: Item, allocatable: Item) -> nodes.NodeTopology:
+def _extended(file: str, name: str, labels: Mapping[str, str], allocatable: Item) -> nodes.NodeTopology:
     """Return the GPUs of a node that has them as an extended resource."""
     counts: dict[str, int] = {}
     field = "status.allocatable"
@@ -129,8 +128,7 @@ def _extended(file: str, name: str, labels: Item, allocatable: Item) -> nodes.No
         for resource in filter(plugin_resources.is_accelerator, map(str, allocatable)):
             field = f"status.allocatable.{resource}"
             counts[resource] = int(quantities.parse(allocatable[resource]))
-        texts = {str(key): str(value) for key, value in labels.items()}
-        return plugin_resources.machine(name, texts, plugin_resources.physical_gpus(texts, counts))
+        return plugin_resources.machine(name, labels, plugin_resources.physical_gpus(labels, counts))
     except ValueError as error:
         raise fleet_documents.FleetError(f"node {name}: {error}", file=file, field=field) from error
 

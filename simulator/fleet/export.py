@@ -82,7 +82,7 @@ def _is_built_in(machine: nodes.NodeTopology) -> bool:
 def _own(machine: nodes.NodeTopology, own: dict[str, dict[str, Any]]) -> str:
     """Name the machine's kind in `own` and return the name."""
     like = machines.kind_of(machine)
-    if not like and (machine.nvlinks or machine.nics or machine.accelerators):
+    if not like and (machine.nvlinks or machine.accelerators or any(not nic.driver for nic in machine.nics)):
         problem = f"node {machine.name} has links or devices for which a Fleet document has no words"
         raise fleet_documents.FleetError(problem, value=machine.machine, remedy="export it as json or dot")
     facts: dict[str, Any] = {"like": like} if like else {"gpus": len(machine.gpus)}

@@ -1,8 +1,10 @@
 """Machines of which only GPUs, CPU and memory are known: their links are those of the known machine with the same GPUs."""
 
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
 
-from scheduler.model import nodes
+from scheduler.model import nodes, reasons
 from scheduler.model.machine_models import catalog, gpu_products
 from scheduler.snapshot import wiring
 
@@ -19,7 +21,7 @@ def known(machine: nodes.NodeTopology) -> nodes.NodeTopology:
         return machine
     kind = gpu_products.machine(model, len(machine.gpus))
     if kind:
-        return of_kind(kind, machine)
+        return replace(of_kind(kind, machine), links=nodes.Links.ASSUMED)
     gpus = tuple(replace(gpu, model=model) for gpu in machine.gpus)
     return replace(machine, machine=f"{len(gpus)}x{model.name}", gpus=gpus)
 
@@ -36,10 +38,21 @@ def of_kind(kind: str, machine: nodes.NodeTopology) -> nodes.NodeTopology:
     return replace(made, gpus=gpus, labels=machine.labels, cpu_milli=cpu, memory_mib=memory)
 
 
+def link_notes(machines: Iterable[nodes.NodeTopology]) -> list[str]:
+    """Say on how many nodes the links are assumed or unknown: every predicted bandwidth depends on that."""
+    counts = Counter(machine.links for machine in machines if machine.gpus)
+    sentences = {
+        nodes.Links.ASSUMED: "The links of {} are assumed: those of the machine model with the same GPUs.",
+        nodes.Links.UNKNOWN: "The links of {} are unknown, so no bandwidth is predicted there.",
+    }
+    return [text.format(reasons.counted(counts[links], "node")) for links, text in sentences.items() if counts[links]]
+
+
 def kind_of(machine: nodes.NodeTopology) -> str:
     """Return the kind of machine that is wired like this one, "" if there is none."""
     if machine.machine in catalog.KINDS:
         return machine.machine
-    plain = replace(machine, gpus=tuple(replace(gpu, mig_enabled=False) for gpu in machine.gpus))
+    gpus = tuple(replace(gpu, mig_enabled=False) for gpu in machine.gpus)
+    plain = replace(machine, gpus=gpus, links=nodes.Links.STATED)
     own = wiring.identity(plain)
     return next((kind for kind in catalog.KINDS if wiring.identity(catalog.build(kind, "kind")) == own), "")

@@ -113,7 +113,13 @@ def _tiles(run: scenario.Run, several: bool) -> list[page.Tile]:
     if made.total:
         tiles.append(page.Tile("Gang success", units.percent(made.success, 0), success))
     if best:
-        tiles.append(page.Tile("Predicted bandwidth", f"{best:.0f} %", "of the best placement, mean over gangs"))
+        tiles.append(
+            page.Tile(
+                "Predicted bandwidth",
+                f"{best:.0f} %",
+                f"of the best placement, mean over gangs{run_sheets.assumed(run.outcome)}",
+            )
+        )
     return tiles
 
 

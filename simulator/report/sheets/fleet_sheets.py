@@ -65,6 +65,8 @@ def _description(machine: nodes.NodeTopology) -> tuple[str, ...]:
     switched = machine.nvswitches or any(gpu.fabric_id for gpu in machine.gpus)
     per_gpu = max(map(max if switched else sum, machine.link_gbps()), default=0)
     fastest = f"{per_gpu:.0f} GB/s" if per_gpu else "-"
+    if machine.links is not nodes.Links.STATED:
+        fastest = f"{fastest} (assumed)" if machine.links is nodes.Links.ASSUMED else "unknown"
     gpus = f"{len(machine.gpus)} ({cut} MIG)" if cut else str(len(machine.gpus))
     cpus = f"{machine.cpu_milli / 1000:g}" if machine.cpu_milli else "-"
     memory = f"{machine.memory_mib / 1024:,.0f} GiB" if machine.memory_mib else "-"

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from scheduler.messages import refusal_messages
+from scheduler.model import nodes
 from simulator import metrics, outcomes, scenario
 from simulator.report import figures, sheet, units, words
 from simulator.trace import summary
@@ -40,7 +41,7 @@ def headline(run: scenario.Run) -> sheet.Sheet:
         ("utilisation while jobs arrive", f"{measures['utilisation (%)']:.1f} %"),
         ("goodput", f"{measures['goodput (%)']:.1f} % of GPU time in service was useful work, to the end"),
         ("fragmentation", f"{measures['fragmentation (% of GPUs)']:.1f} % of GPUs free but unusable"),
-        ("predicted bandwidth", f"{measures['bandwidth (% of the best)']:.1f} % of the best possible"),
+        ("predicted bandwidth", _share_of_best(outcome, measures["bandwidth (% of the best)"])),
         ("makespan", units.duration(measures["makespan (s)"])),
     ]
     if outcome.evictions:
@@ -102,6 +103,19 @@ def _none(title: str) -> sheet.Sheet:
     return sheet.sheet(title, "<", [])
 
 
+def assumed(outcome: outcomes.Outcome) -> str:
+    """Return what follows a figure of bandwidth: " (links assumed)" if those of any node are."""
+    is_assumed = any(shape.machine.links is nodes.Links.ASSUMED for shape in outcome.topology.shapes)
+    return " (links assumed)" if is_assumed else ""
+
+
+def _share_of_best(outcome: outcomes.Outcome, percent: float) -> str:
+    unknown = any(shape.machine.links is nodes.Links.UNKNOWN for shape in outcome.topology.shapes)
+    if unknown and not outcome.jobs.bandwidth_mb_s.any():
+        return "none: the links are unknown"
+    return f"{percent:.1f} % of the best possible{assumed(outcome)}"
+
+
 def bandwidth_by_size(outcome: outcomes.Outcome) -> sheet.Sheet:
     """Return predicted collective bandwidth of jobs of several whole GPUs, and how tightly they were placed."""
     jobs, size = outcome.jobs, figures.sizes(outcome.trace)
@@ -123,7 +137,7 @@ def bandwidth_by_size(outcome: outcomes.Outcome) -> sheet.Sheet:
             )
         )
     return sheet.sheet(
-        "Predicted collective bandwidth",
+        f"Predicted collective bandwidth{assumed(outcome)}",
         "<GPUs|jobs|mean|best possible|share of best|got the best|<in one",
         rows,
         "Bus bandwidth of a ring over all GPUs of the job; the best is that of the same gang on the empty fleet.",

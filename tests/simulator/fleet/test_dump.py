@@ -11,8 +11,9 @@ from scheduler.common import bad_input, document
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from simulator.fleet import build, dump, export, fleet_documents, fleets
+from simulator.report.sheets import fleet_sheets
 from tests.simulator import command_line
-from tests.testbed.fleet import nodes, presets
+from tests.testbed.fleet import nodes, presets, vendor_slices
 
 DATA = Path(__file__).parents[2] / "data"
 
@@ -160,3 +161,43 @@ def test_a_dumped_fleet_keeps_wiring_and_size_when_it_is_exported() -> None:
     (read,) = build.fleet(document.parse("lab.yaml", text, fleet_documents.FleetError)).nodes()
     assert read.nvlinks == catalog.build("hgx-h100", "a").nvlinks
     assert (read.cpu_milli, read.memory_mib) == (96_000, 1_024_000)
+
+
+H100 = {"nvidia.com/gpu.product": "NVIDIA-H100-80GB-HBM3"}
+CLIQUE = {"nvidia.com/gpu.clique": "11111111-2222-3333-4444-555555555555.7"}
+TRAY = {vendor_slices.NVIDIA: vendor_slices.nvidia(catalog.build("gb200-nvl72", "n"))}
+NICS = {vendor_slices.DRANET: vendor_slices.dranet("n", ["pci0000:10"])[1:]}
+
+
+@pytest.mark.parametrize(
+    ("labels", "plugin", "published", "row", "left_out"),
+    [
+        (CLIQUE, 0, TRAY | NICS, ("4", "GB200-186GB", "956 GB/s (assumed)", "2"), []),
+        (H100, 8, NICS, ("8", "H100-SXM5-80GB", "478 GB/s (assumed)"), []),
+        (
+            H100,
+            8,
+            {vendor_slices.INTEL: vendor_slices.intel(1)},
+            ("8", "H100-SXM5-80GB"),
+            ["1 device of gpu.intel.com"],
+        ),
+        ({"nvidia.com/gpu.product": "NVIDIA-GB300"}, 4, {}, ("4", "NVIDIA-GB300", "unknown"), []),
+        ({}, 0, {vendor_slices.AMD: vendor_slices.amd()}, ("8", "AMD_Instinct_MI300X_OAM", "unknown"), []),
+        ({}, 0, {vendor_slices.GAUDI: vendor_slices.gaudi("n")}, ("8", "Gaudi3", "unknown"), []),
+        ({}, 0, {vendor_slices.TPU: vendor_slices.tpu("n")}, ("4", "tpu-v6e-slice", "unknown"), []),
+        ({}, 0, {vendor_slices.AMD: vendor_slices.amd(8, "amdgpu-partition")}, ("0",), ["64 devices of gpu.amd.com"]),
+        ({}, 0, TRAY | {"npu.example.com": [{"name": "a"}]}, ("4",), ["1 device of npu.example.com"]),
+    ],
+)
+def test_a_node_has_the_gpus_of_any_source_and_each_driver_that_is_left_out_is_named(
+    labels, plugin, published, row, left_out
+):
+    node = node_object("n")
+    node["metadata"]["labels"], node["status"]["allocatable"]["nvidia.com/gpu"] = labels, str(plugin)
+    slices = (vendor_slices.resource_slice(driver, "n", devices) for driver, devices in published.items())
+    fleet = dump.read("dump", dumped(node, *slices))
+    [shown] = fleet_sheets.machines(fleet).rows
+    assert tuple(shown[2 : 2 + len(row)]) == row
+    assert [note.removeprefix("left out: ").partition(",")[0] for note in fleets.notes(fleet)] == left_out
+    [machine] = fleet.nodes()
+    assert {gpu.fabric_id for gpu in machine.gpus} <= {labels.get("nvidia.com/gpu.clique", "")}

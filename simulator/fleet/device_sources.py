@@ -1,0 +1,100 @@
+"""The devices of a node in a dump: from the source that the live scheduler would take, by the same readers."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from scheduler.model import claims, nodes, reasons
+from scheduler.model.machine_models import catalog
+from scheduler.model.resource_slices import fields, muster_reader, node_slices, nvidia_reader, vendors, whole_reader
+
+Item = Mapping[str, Any]
+
+
+@dataclass(slots=True)
+class Sources:
+    """What the ResourceSlices of a dump publish.
+
+    Attributes
+    ----------
+    described : dict of node to dict of driver to NodeTopology
+        What the drivers with a reader of their own say.
+    whole : dict of node to dict of driver to list of PublishedDevice
+        The whole devices of the drivers in `vendors`.
+    left_out : Counter of driver
+        Devices that no node of the fleet has, so far.
+    """
+
+    described: dict[str, dict[str, nodes.NodeTopology]] = field(default_factory=dict)
+    whole: dict[str, dict[str, list[fields.PublishedDevice]]] = field(default_factory=dict)
+    left_out: Counter[str] = field(default_factory=Counter)
+
+    def machine(
+        self, name: str, labels: Mapping[str, str], of_plugin: Callable[[], nodes.NodeTopology]
+    ) -> nodes.NodeTopology:
+        """Return a node with the GPUs of the first source that has any: a driver with its own reader, the plugin, others.
+
+        Raises
+        ------
+        SliceError
+        """
+        described, whole = self.described.get(name, {}), self.whole.get(name, {})
+        driver = max(described, key=lambda each: len(described[each].gpus), default="")
+        machine = described[driver] if driver and described[driver].gpus else of_plugin()
+        if not machine.gpus:
+            counts = {each: len(own) for each, own in whole.items() if each in vendors.ACCELERATORS}
+            if serving := vendors.serving(counts):
+                machine, driver = whole_reader.topology(name, whole[serving]), serving
+            elif driver:
+                machine = described[driver]
+        if driver == nvidia_reader.DRIVER or driver in vendors.ACCELERATORS:
+            machine = catalog.assume(machine, labels) if machine.links is nodes.Links.STATED else machine
+        machine = replace(machine, nics=machine.nics or next((own.nics for own in described.values() if own.nics), ()))
+        machine = whole_reader.with_nics(machine, (d for each in vendors.NICS for d in whole.get(each, ())))
+        self.left_out.update({each: len(own.gpus) for each, own in described.items() if each != driver})
+        self.left_out.update({each: len(own) for each, own in whole.items() if each != driver})
+        self.left_out.subtract(nic.driver for nic in machine.nics if nic.driver)
+        return machine
+
+    def notes(self) -> list[str]:
+        """Name each driver whose devices are left out."""
+        return [
+            f"left out: {reasons.counted(count, 'device')} of {driver}, as {_why(driver)}"
+            for driver, count in sorted((+self.left_out).items())
+        ]
+
+
+def read(items: Iterable[Item]) -> Sources:
+    """Read the ResourceSlices of a dump.
+
+    Raises
+    ------
+    SliceError
+    """
+    sources = Sources()
+    for (_, driver), group in node_slices.pools(items).items():
+        node = str(group[0]["spec"].get("nodeName") or "")
+        is_ours = driver == claims.DRIVER or muster_reader.ANNOTATION in _annotations(group[0])
+        if node and (is_ours or driver == nvidia_reader.DRIVER):
+            sources.described.setdefault(node, {})[driver] = node_slices.decode(group)
+        elif node and (driver in vendors.ACCELERATORS or driver in vendors.NICS):
+            published = fields.devices(fields.newest(group))
+            whole = whole_reader.whole(published)
+            sources.whole.setdefault(node, {}).setdefault(driver, []).extend(whole)
+            sources.left_out[driver] += len(published) - len(whole)
+        else:
+            sources.left_out[driver] += sum(len(item["spec"].get("devices") or ()) for item in group)
+    return sources
+
+
+def _annotations(item: Item) -> Item:
+    return (item.get("metadata") or {}).get("annotations") or {}
+
+
+def _why(driver: str) -> str:
+    if driver in vendors.NICS:
+        return f"only PCI devices count, at most {nodes.MAX_NICS} of a node"
+    if driver in vendors.PLANNED:
+        return f"only whole devices count, at most {nodes.MAX_GPUS} of a node, and of one source of GPUs"
+    return "Muster does not plan the devices of this driver"
