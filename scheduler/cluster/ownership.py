@@ -285,8 +285,8 @@ def check_claims(pod: pods.Pod, known: world.World) -> None:
         if _missed(pod, resource, known) is not None:
             raise needs.RequestError(
                 f"pod {pod.key}: resources.requests {resource}",
-                "did not become a claim, since Muster's webhook was not asked when the pod was made: delete the pod, and the "
-                "next one gets its devices",
+                "did not become a claim, since Muster's webhook did not answer when the pod was created. Muster replaces the "
+                "pod when the webhook answers again, if its controller allows that; otherwise delete the pod or recreate its job",
             )
         remedy = (
             f"make the pod anew in a namespace with the label {names.MANAGED}=true, where Muster's webhook gives it a claim"

@@ -20,6 +20,7 @@ class Eviction(Enum):
     NOT_BOUND = "NotBound"
     CLAIM_REPLACED = "ClaimReplaced"
     STALE_SUBGROUP = "SubgroupBelowMinimum"
+    WEBHOOK_MISSED = "WebhookMissed"
 
     def between(self, victim: gangs.Gang, successor: gangs.Gang) -> "Eviction":
         """Return why a gang leaves for another: a tenant reclaims nothing from itself."""

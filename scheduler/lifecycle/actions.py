@@ -123,6 +123,13 @@ class EvictPods:
 
 
 @dataclass(slots=True)
+class ReplaceMissed:
+    """Delete pods that missed the webhook, as the machine has decided. Their gang need not be tracked."""
+
+    pods: Sequence[Pod]
+
+
+@dataclass(slots=True)
 class GiveUp:
     """Ask the machine to evict pods that kube-scheduler does not bind: `only` some, or the whole gang."""
 
@@ -186,6 +193,7 @@ Action = (
     | CountForeignUsage
     | EvictGang
     | EvictPods
+    | ReplaceMissed
     | GiveUp
     | Ungate
     | Unplan

@@ -5,7 +5,16 @@ from collections.abc import Sequence
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events, preemptible_gangs
 from scheduler.lifecycle import transitions
-from scheduler.lifecycle.actions import Decide, EvictGang, EvictPods, IndexPlan, Requeue, Step, UnindexPlan
+from scheduler.lifecycle.actions import (
+    Decide,
+    EvictGang,
+    EvictPods,
+    IndexPlan,
+    ReplaceMissed,
+    Requeue,
+    Step,
+    UnindexPlan,
+)
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
@@ -18,6 +27,9 @@ from scheduler.workloads import interfaces, plans, replacements
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
     """Apply the machine's answer to one event, in its order."""
     for turn, effect in enumerate(decided):
+        if isinstance(effect, effects.EvictPods) and effect.reason is effects.Eviction.WEBHOOK_MISSED:
+            yield ReplaceMissed([pod for pod in map(ctx.known.pod_of, effect.pods) if pod and not pod.node])
+            continue
         gang = ctx.registry.gangs.get(effect.gang.name)
         if gang is None:
             continue

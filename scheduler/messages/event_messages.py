@@ -46,6 +46,12 @@ def replaced(gang: TrackedGang, lost: Sequence[Pod], left: bool) -> str:
     return f"{count}: {nodes} {'left the cluster' if left else 'can start nothing new'}; {follows}"
 
 
+def missed_webhook(missed: Sequence[Pod]) -> str:
+    """Say that pods are deleted which have neither claims nor the gate."""
+    named = reasons.first([pod.name for pod in missed], 3)
+    return f"Muster's webhook did not answer at the creation of {named}; it does now, so Muster has them recreated"
+
+
 def driverless(gang: TrackedGang, stuck: Sequence[Pod]) -> str:
     """Say that bound pods are deleted whose driver has gone before they started."""
     nodes = ", ".join(sorted({pod.node for pod in stuck}))

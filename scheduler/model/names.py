@@ -50,6 +50,9 @@ WARM = "muster.dev/warm-replicas"
 GANG = "muster.dev/gang"
 """Label of pods: name of the GangPlacement in the pod's namespace."""
 
+WEBHOOK_ANSWERED = "muster.dev/webhook-answered"
+"""Annotation that the webhook gives to the dry run of a GangPlacement, by which the leader tests it. It is never stored."""
+
 DECISION = "muster.dev/decision-id"
 TRACEPARENT = "muster.dev/traceparent"
 """Annotation of pods and GangPlacements: W3C trace context of the gang; one that the submitter wrote is kept."""

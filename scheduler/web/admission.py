@@ -150,6 +150,10 @@ def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untrac
     asked = admission_review.read(body)
     if asked.operation != "CREATE" or asked.sub_resource:
         return admission_review.allowed(asked.uid), AdmissionVerdict()
+    if asked.dry_run and (asked.kind.group, asked.kind.kind) == (names.GROUP, names.KIND):
+        notes = admission_review.whole(asked)["metadata"].get("annotations")
+        answered = tuple(_entries("annotations", notes, {names.WEBHOOK_ANSWERED: "true"}))
+        return admission_review.allowed(asked.uid, answered), AdmissionVerdict()
     patch: tuple[Operation, ...] = ()
     pod, whole = admission_review.pod(asked), functools.partial(admission_review.whole, asked)
     if resources := _claimed(known, asked.namespace, pod.spec):

@@ -346,6 +346,16 @@ class WorkloadOperator(GangOperator):
         """Return the fields that the spec of a pod's controller lacks to survive an eviction."""
         return ()
 
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> bool:
+        """Return whether the owner may fail if some pods that it controls itself are evicted before they start."""
+        return False
+
+    def restarts_failed_job(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the owner is sure to restart if a Job of it fails now."""
+        return False
+
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
     ) -> tuple[kueue.PodSet, ...]:

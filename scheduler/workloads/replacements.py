@@ -1,5 +1,7 @@
 """Whether a gang gets new pods when its present ones are gone. Its operator decides; this is what all have in common."""
 
+from collections.abc import Sequence
+
 from scheduler.objects import pods
 from scheduler.workloads import identities, interfaces, observed_gangs, operators, outlines, well_known
 
@@ -44,6 +46,17 @@ def backs_off(workload: observed_gangs.ObservedGang) -> bool:
     """Return whether a controller pauses before it replaces a lost pod of a gang, as a Job does."""
     owning = (each for member in workload.members for each in operators.owning(member.pod))
     return operators.of(workload.identity).is_job or any(each.is_job for each in owning)
+
+
+def are_allowed(evicted: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+    """Return whether the one controller of some pending pods is known to recreate them, within the retries that it allows."""
+    pod, known = evicted[0], operators.registry()
+    if (operator := known.workloads.get(pod.owner.kind)) is None:
+        return pod.owner.kind in (*well_known.REPLACING, *known.unwatched_jobs)
+    if not operator.fails_by_eviction(operator.identity(pod.namespace, pod.owner.name), evicted, objects):
+        return True
+    outer = ((each, each.identity(pod.namespace, each.owner_name(pod))) for each in operators.owning(pod))
+    return any(each.restarts_failed_job(identity, objects) for each, identity in outer)
 
 
 def keeps_name(pod: pods.Pod) -> bool:

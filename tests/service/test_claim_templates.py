@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import backoffs, client, errors, paths
-from scheduler.service.replica import claim_templates, missed_pods
-from tests.support import clocks, cluster_pods, live
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.service.replica import claim_templates
+from tests.support import clocks, live
 from tests.support.statuses import events_with_reason, notes
 
 TEMPLATES = paths.of(paths.RESOURCE, "resourceclaimtemplates", "default")
@@ -81,29 +81,3 @@ async def test_the_usual_templates_are_there_before_the_first_pod(tmp_path: Path
         managed = {"metadata": {"labels": {"muster.dev/managed": "true"}}}
         await home.api.patch("/api/v1/namespaces/default", managed, client.MERGE)
         assert await made() == {"muster-1-mig.muster.dev", *(f"muster-{n}-gpu.muster.dev" for n in (1, 2, 4, 8))}
-
-
-def missed(pod: dict[str, Any]) -> dict[str, Any]:
-    """Return a pod as it is where nobody answered for the webhook."""
-    del pod["spec"]["resourceClaims"]
-    pod["spec"]["containers"][0]["resources"] = {"limits": {"nvidia.com/gpu": "1"}}
-    return pod
-
-
-@pytest.mark.parametrize("quiet", [False, True])
-async def test_pods_that_the_webhook_missed_are_made_anew(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quiet: bool
-) -> None:
-    """Once a later pod has claims, or where none comes, one after the other. Only a controller makes others."""
-    monkeypatch.setattr(missed_pods, "PAUSES", backoffs.Backoff(0.5 if quiet else 600.0, 600.0))
-    async with live.cluster(tmp_path) as home:
-        managed = {"metadata": {"labels": {"muster.dev/managed": "true"}}}
-        await home.api.patch("/api/v1/namespaces/default", managed, client.MERGE)
-        await home.start(extended_resources="nvidia.com/gpu=gpu.muster.dev")
-        owned = await cluster_pods.owned(home, "owned", gated=False)
-        await home.create(missed(owned), missed(live.pod("alone", gated=False)))
-        await home.until(lambda: events_with_reason(home, "GangInvalid"))
-        if not quiet:
-            assert set(await home.pods()) == {"owned", "alone"}
-            await home.create(live.pod("later", claim="muster-1-gpu.muster.dev"))
-        await home.only("alone", *(() if quiet else ("later",)))

@@ -119,6 +119,7 @@ class ControlLoop:
     _reservations: reservation_requests.ReservationRequests = field(init=False)
     _asked: list[tuple[observed_gangs.ObservedGang | None, str]] = field(default_factory=list)
     _quotas: tuple[queue_config.Quota, ...] | None = None
+    _evictions: list[events.EvictionRequested] = field(default_factory=list, init=False)
     _told_of: fleet.Compiled | None = None
     _holders_changed: bool = field(default=False, init=False)
     _aged_at: float = 0.0
@@ -211,6 +212,8 @@ class ControlLoop:
         if self.leads:
             self.core.run(self._closed.step(now), now)
             self._reservations.take(now)
+            while self._evictions:
+                self.core.decide(self._evictions.pop(0), now)
             self._update_overdue(now)
             self._gangs.update_gangs(now)
             self.core.budgets.update(now)
@@ -267,6 +270,11 @@ class ControlLoop:
     def set_quotas(self, quotas: tuple[queue_config.Quota, ...]) -> None:
         """Give tenants other quotas from the next turn on; what runs stays."""
         self._quotas = quotas
+        self.known.wake.set()
+
+    def request_eviction(self, event: events.EvictionRequested) -> None:
+        """Pass an eviction to the machine in the next turn."""
+        self._evictions.append(event)
         self.known.wake.set()
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]:

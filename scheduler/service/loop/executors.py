@@ -439,6 +439,15 @@ class Executor(gang_reports.GangReports):
         reason = effects.Eviction.CLAIM_REPLACED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.DEVICELESS))
 
+    def replace_missed(self, missed: Sequence[pods.Pod]) -> None:
+        """Have pods deleted that missed the webhook; their controllers get the Event."""
+        for owner in dict.fromkeys(pod.owner for pod in missed):
+            own = [pod for pod in missed if pod.owner == owner]
+            subject = kubernetes_events.Subject.owner(own[0].namespace, owner)
+            self.recorder.record(subject, kubernetes_events.Reason.PODS_REPLACED, event_messages.missed_webhook(own))
+            eviction = self.evictor.evict(own, effects.Eviction.WEBHOOK_MISSED.value, evictors.MISSED)
+            self._later(f"replace pods of {owner.kind} {owner.name}", eviction)
+
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         """Have pods deleted that a gang gives up for another one; the others run on."""
         text = event_messages.shrunk(gang, spare, reason)

@@ -78,6 +78,8 @@ def perform(core: Decisions, action: actions.Action, now: float) -> None:
             _evict_gang(core, gang, effect)
         case actions.EvictPods():
             _evict_pods(executor, action)
+        case actions.ReplaceMissed(missed):
+            executor.replace_missed(missed)
         case actions.GiveUp(cause, only):
             detail = report_messages.describe(core, cause)
             perform(core, actions.request_eviction(cause.gang, effects.Eviction.NOT_BOUND, detail, only), now)

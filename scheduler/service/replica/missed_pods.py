@@ -1,64 +1,123 @@
-"""Pods that were made while nobody answered for the webhook: they ask for extended resources that no node has.
+"""Replaces pods that were created while the webhook did not answer, as soon as it answers again.
 
-They can't be given claims any more, so they are evicted, and their controllers make others.
+Such a pod can get neither claims nor the gate any more. Whether the API server reaches the webhook is tested with a dry
+run of a GangPlacement, which goes to the same webhook as pods do. So Muster needs no permission to create pods.
 """
 
 import asyncio
-import contextlib
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+import structlog
 
 from scheduler.cluster import mirror, ownership, world
-from scheduler.common.apiserver import backoffs
+from scheduler.common.apiserver import backoffs, client, errors, paths
+from scheduler.gang import effects, events
 from scheduler.model import names
 from scheduler.objects import pods
-from scheduler.workloads import operators
-from scheduler.writer import evictors
+from scheduler.workloads import replacements
 
-PAUSES = backoffs.Backoff(30.0, 600.0)
-"""Between evictions; they grow while the webhook stays away. Some API servers may reach it while others don't."""
+LOOK_S = 2.0
+"""Between two looks while such pods may exist. The pods of one controller come within that time, and count together."""
+
+PAUSES = backoffs.Backoff(10.0, 600.0)
+"""Between evictions for one controller. They grow while its pods go on missing: one API server of several may be cut off."""
+
+log = structlog.get_logger()
 
 
-async def replace(evictor: evictors.Evictor, known: world.World) -> None:
-    """Evict such pods for ever, as soon as a later pod shows that the webhook is asked again.
+async def webhook_answers(api: client.Client, namespace: str) -> bool:
+    """Return whether the API server gets an answer from the webhook for a namespace."""
+    probe = {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": {"name": "webhook-probe"}, "spec": {}}
+    try:
+        made = await api.create(paths.of(names.API_VERSION, names.PLURAL, namespace), probe, dryRun="All")
+    except errors.FAILED as error:
+        log.debug("the webhook can't be tested", namespace=namespace, problem=str(error))
+        return False
+    return names.WEBHOOK_ANSWERED in (made["metadata"].get("annotations") or {})
 
-    Where none comes, one of them is evicted to see what its next pod is like. Pods of Jobs are spared that, since a Job counts
-    them. A pod without a controller stays, with the Event that says what to do. None is tried where neither an option
-    nor a pod shows that the cluster has the webhook at all.
+
+@dataclass(slots=True, eq=False)
+class MissedPods:
+    """Finds such pods, and passes their evictions to `request`.
+
+    Attributes
+    ----------
+    _ungated : dict of key to Pod
+        Pods of a controller that wait with extended resources and without the gate.
+    _evictions : dict of UID to (int, float)
+        For each controller, how often its pods were evicted lately, and when last.
     """
-    latest = ""
-    asking: dict[tuple[str, str], pods.Pod] = {}
-    answered = asyncio.Event()
 
-    def look(pod: pods.Pod) -> None:
-        nonlocal latest
-        if pod.owner.uid and not pod.node and any(count for _, count in pod.extended):
-            asking[pod.namespace, pod.name] = pod
-        rewritten = pod.created > latest and any(names.CLAIM_TEMPLATE.fullmatch(ref.template) for ref in pod.claims)
-        if rewritten and not ownership.missed(pod, known):
-            latest = pod.created
-            answered.set()
+    known: world.World
+    request: Callable[[events.EvictionRequested], None]
+    _ungated: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
+    _evictions: dict[str, tuple[int, float]] = field(default_factory=dict)
+    _some: asyncio.Event = field(default_factory=asyncio.Event)
 
-    def changed(change: mirror.Change) -> None:
-        if change.kind == "pods":
-            asking.pop(change.key, None)
-            if change.after is not None:
-                look(change.after)
+    async def run(self) -> None:
+        """Replace pods until cancelled."""
+        self.known.listeners.append(self._changed)
+        for change in self.known.present("pods"):
+            self._changed(change)
+        while True:
+            await self._some.wait()
+            await asyncio.sleep(LOOK_S)
+            for namespace in sorted({missed[0].namespace for missed in self._replaceable()}):
+                if await webhook_answers(self.known.api, namespace):
+                    self._replace(namespace)
+            if not self._ungated:
+                self._some.clear()
 
-    known.listeners.append(changed)
-    for pod in list(known.store["pods"].values()):
-        look(pod)
-    trials = 0
-    while True:
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(answered.wait(), PAUSES.pause_s(trials + 1))
-        answered.clear()
-        missed = [pod for pod in asking.values() if not pod.gone and ownership.missed(pod, known)]
-        sure = [pod for pod in missed if pod.created <= latest]
-        trial = (
-            [pod for pod in missed if not any(each.is_job for each in operators.owning(pod))][:1]
-            if latest or known.options.claimed
-            else []
-        )
-        trials = trials + 1 if trial and not sure else 0
-        if sure or trial:
-            await evictor.evict(sure or trial, "WebhookMissed", evictors.MISSED)
-            await asyncio.sleep(PAUSES.first_s)
+    def _changed(self, change: mirror.Change) -> None:
+        if change.kind != "pods":
+            return
+        self._ungated.pop(change.key, None)
+        pod: pods.Pod | None = change.after
+        if pod and pod.extended and pod.owner.uid and not (pod.node or pod.gone or names.GATE in pod.gates):
+            self._ungated[change.key] = pod
+            self._some.set()
+
+    def _replaceable(self) -> list[list[pods.Pod]]:
+        """Return the pods that may be evicted now, by controller."""
+        known, now = self.known, asyncio.get_running_loop().time()
+        by_controller: dict[str, list[pods.Pod]] = defaultdict(list)
+        with known.unchanged():
+            for pod in self._ungated.values():
+                count, last = self._evictions.get(pod.owner.uid, (0, now))
+                if known.managed(pod.namespace) and now >= last + PAUSES.pause_s(count) and _needs_webhook(pod, known):
+                    by_controller[pod.owner.uid].append(pod)
+        return [missed for missed in by_controller.values() if replacements.are_allowed(missed, known.gangs.objects)]
+
+    def _replace(self, namespace: str) -> None:
+        now = asyncio.get_running_loop().time()
+        self._evictions = {uid: each for uid, each in self._evictions.items() if now < each[1] + 2 * PAUSES.longest_s}
+        by_gang: dict[str, list[str]] = defaultdict(list)
+        for missed in (each for each in self._replaceable() if each[0].namespace == namespace):
+            controller = missed[0].owner.uid
+            self._evictions[controller] = self._evictions.get(controller, (0, now))[0] + 1, now
+            for pod in missed:
+                gang = self.known.gang_of(pod)
+                by_gang[gang.key if gang else pod.key].append(pod.uid)
+        for name, uids in sorted(by_gang.items()):
+            self.request(events.EvictionRequested(name, effects.Eviction.WEBHOOK_MISSED, pods=tuple(sorted(uids))))
+
+
+def _needs_webhook(pod: pods.Pod, known: world.World) -> bool:
+    """Return whether a pod lacks its claims, or waits for a device plugin's GPUs outside Muster's queue."""
+    if known.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, known)):
+        return True
+    refused = pod.unbound and not pod.nominated
+    if not refused or not ownership.asks_plugin(pod, known) or ownership.is_gated_for_plugin(pod, known):
+        return False
+    gang = known.gang_of(pod)
+    return gang is None or not known.once(
+        ("started by others", gang.key), lambda: _started_by_others(known.gangs.members(gang.key), known)
+    )
+
+
+def _started_by_others(members: Sequence[pods.Pod], known: world.World) -> bool:
+    """Return whether kube-scheduler alone has begun to bind a gang. One gated pod would make its running pods Muster's."""
+    living = [pod for pod in members if pod.has_devices and not pod.gone]
+    return any(pod.node for pod in living) and not any(ownership.is_gated_for_plugin(pod, known) for pod in living)

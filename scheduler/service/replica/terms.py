@@ -156,7 +156,8 @@ class Term:
                 tasks.append(group.create_task(keeping, name="run times"))
                 tasks.append(group.create_task(forecasts.Forecasts(loop).run(), name="forecasts"))
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
-                tasks.append(group.create_task(missed_pods.replace(executor.evictor, self.known), name="missed pods"))
+                missed = missed_pods.MissedPods(self.known, loop.request_eviction)
+                tasks.append(group.create_task(missed.run(), name="missed pods"))
             tasks.append(group.create_task(loop.run(), name="control loop"))
             if self.config.quotas:
                 following = quota_files.follow(Path(self.config.quotas), loop.machine.config.quotas, loop.set_quotas)

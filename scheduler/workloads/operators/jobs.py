@@ -40,6 +40,7 @@ DISRUPTED = "DisruptionTarget"
 POLICY = f"podFailurePolicy.rules: [{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}]"
 NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
 PER_INDEX = "backoffLimitPerIndex"
+INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +173,12 @@ class Job(interfaces.WorkloadOperator):
     def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
         return missing_fields(spec)
 
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> bool:
+        item = self.owner(identity, objects)
+        return item is None or _exceeds_retries(item, evicted)
+
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
     ) -> tuple[kueue.PodSet, ...]:
@@ -228,6 +235,21 @@ def missing_fields(spec: JsonObject) -> tuple[str, ...]:
     if spec.get("completionMode") == "Indexed" and spec.get("backoffLimitPerIndex") is None:
         lacks.append(PER_INDEX)
     return tuple(lacks)
+
+
+def _exceeds_retries(item: JsonObject, evicted: Sequence[pods.Pod]) -> bool:
+    """Return whether a Job, or an index of it, fails by the eviction of some pods; the first rule that matches decides."""
+    spec, status = item.get("spec") or {}, item.get("status") or {}
+    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
+    action = next((rule.get("action") for rule in rules if _disrupted(rule)), "Count")
+    if action != "Count":
+        return bool(action != "Ignore")
+    per_index, limit = spec.get("backoffLimitPerIndex"), spec.get("backoffLimit")
+    counts = (pod.annotations.get(INDEX_FAILURES, "0")[:10] for pod in evicted)
+    if per_index is not None and any(not count.isdecimal() or int(count) >= per_index for count in counts):
+        return True
+    failed = (status.get("failed") or 0) + len((status.get("uncountedTerminatedPods") or {}).get("failed") or ())
+    return limit is not None and bool(failed + len(evicted) > limit)
 
 
 def _disrupted(rule: JsonObject) -> bool:

@@ -133,6 +133,12 @@ class JobSet(interfaces.WorkloadOperator):
     def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
         return jobs.missing_fields(spec)
 
+    def restarts_failed_job(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        item = self.described(identity, objects)
+        policy, status = (item.get("spec") or {}).get("failurePolicy") or {}, item.get("status") or {}
+        may_fail = any(rule.get("action") == "FailJobSet" for rule in policy.get("rules") or ())
+        return not may_fail and bool(status.get("restartsCountTowardsMax", 0) < policy.get("maxRestarts", 0))
+
     def awaits_devices(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
     ) -> bool:

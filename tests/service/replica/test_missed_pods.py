@@ -58,14 +58,16 @@ async def outage(
     monkeypatch.setattr(decision_machine.Machine, "handle", counted)
     async with live.cluster(folder, fleet) as home:
         await home.manage()
+        await home.api.create(paths.of("v1", "configmaps", "default"), {"metadata": {"name": "web"}})
         await home.start(**settings)
         yield home, webhook
 
 
 async def replica(home: live.Cluster, name: str, gang: str = "", gated: bool = False, **spec: Any) -> None:
-    """Create a pod of a ReplicaSet, which the embedded server does not collect, with nvidia.com/gpu."""
+    """Create a pod of a ReplicaSet with nvidia.com/gpu. The garbage collector only needs some object with that UID."""
     pod = live.on_plugin(live.pod(name, gang, 2, gated=gated), 8)
-    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "web", "controller": True}
+    uid = (await home.api.get(paths.of("v1", "configmaps", "default", "web")))["metadata"]["uid"]
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": uid, "controller": True}
     pod["metadata"]["ownerReferences"] = [owner]
     pod["spec"] |= {"schedulerName": "nobody", **spec}
     await home.create(pod)

@@ -34,6 +34,8 @@ webhooks:
   matchPolicy: Equivalent
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
+  # By a dry run of these the leader finds out that the webhook answers again, before it replaces pods that missed it.
+  - {apiGroups: [muster.dev], apiVersions: ["*"], resources: [gangplacements], operations: [CREATE], scope: Namespaced}
   namespaceSelector:
     matchExpressions:
     - {key: muster.dev/managed, operator: In, values: ["true"]}
@@ -43,6 +45,8 @@ webhooks:
   # 0.1.0 had conditions of these names. They would stay, and pods without claims, or with a node, would not come here.
   - {name: has-claims, expression: "true"}
   - {name: has-no-node, expression: "true"}
+  - name: is-pod-or-dry-run
+    expression: request.resource.resource == 'pods' || (has(request.dryRun) && request.dryRun)
   # A kubelet reports its static pods. They run already, and can't have claims.
   - name: is-not-static
     expression: "!has(object.metadata.annotations) || !('kubernetes.io/config.mirror' in object.metadata.annotations)"
