@@ -70,7 +70,7 @@ def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificat
             click.echo(f"{MARKS[finding.verdict]}  {finding.subject:<11} {finding.observation}{remedy}")
 
     async def examine(api: client.Client) -> None:
-        if observers := await observer_findings.observers(api, namespace):
+        if observers := await observer_findings.observers(api, namespace, SUCCESSION_S):
             async for finding in observer_findings.examine(api, observers):
                 report(finding)
             return

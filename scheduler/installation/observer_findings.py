@@ -1,5 +1,7 @@
 """What `doctor` checks in observe mode: that the observer records, and that nothing is left that waits for a scheduler."""
 
+import asyncio
+import time
 from collections.abc import AsyncIterator, Sequence
 
 from scheduler.common.apiserver import client, errors, paths
@@ -29,13 +31,20 @@ def phase(pod: JsonObject) -> str:
     return str((pod.get("status") or {}).get("phase") or "Pending")
 
 
-async def observers(api: client.Client, namespace: str) -> list[JsonDict]:
-    """Return the observer's pods if the installation is in observe mode. Other checks report a request that fails."""
+async def observers(api: client.Client, namespace: str, start_s: float = 0.0) -> list[JsonDict]:
+    """Return the observer's pods if the installation is in observe mode, after up to `start_s` for one to get ready.
+
+    Other checks report a request that fails.
+    """
+    end = time.monotonic() + start_s
     try:
-        own = await pods(api, namespace)
-        return own if own and not await pods(api, namespace, SCHEDULER) else []
+        while (own := await pods(api, namespace)) and not await pods(api, namespace, SCHEDULER):
+            if of_pod(own[0]).verdict == "ok" or time.monotonic() >= end:
+                return own
+            await asyncio.sleep(1)
     except errors.FAILED:
-        return []
+        pass
+    return []
 
 
 async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[Finding]:

@@ -1,5 +1,6 @@
 """Which differences count, and the sentence that a report begins with. Losses come before gains."""
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
@@ -15,7 +16,7 @@ LEAST_CHANGE = 0.1
 LEAST_SHARE = 0.005
 """Of the GPU time in service, for what partly started jobs hold."""
 
-Change = Literal["better", "worse", "same", ""]
+Change = Literal["better", "worse", "same", "slight", ""]
 Verdict = Literal["gain", "mixed", "loss", "no-gain", "no-jobs"]
 
 
@@ -60,8 +61,10 @@ def rows(compared: figures.Comparison) -> list[Row]:
 def _change(recorded: float | None, muster: float | None, least: float | None) -> Change:
     if recorded is None or muster is None or least is None:
         return ""
-    if abs(muster - recorded) < max(least, LEAST_CHANGE * max(recorded, muster)):
+    if math.isclose(recorded, muster):
         return "same"
+    if abs(muster - recorded) < max(least, LEAST_CHANGE * max(recorded, muster)):
+        return "slight"
     return "better" if muster < recorded else "worse"
 
 

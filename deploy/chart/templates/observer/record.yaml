@@ -1,4 +1,9 @@
 {{- if and (include "muster.observes" .) (include "muster.recordClaim" .) (not (.Values.record).existingClaim) }}
+{{- /* A claim that exists can't change its class or shrink, as an upgrade without the earlier values would ask. */}}
+{{- $existing := dig "spec" dict (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "muster-record") }}
+{{- $had := dig "resources" "requests" "storage" "0Gi" $existing }}
+{{- $size := include "muster.recordSize" . }}
+{{- if or (not (hasSuffix "Gi" $had)) (gt (trimSuffix "Gi" $had | int) (trimSuffix "Gi" $size | int)) }}{{ $size = $had }}{{ end }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -9,9 +14,9 @@ metadata:
     helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]
-  {{- with (.Values.record).storageClass }}
+  {{- with $existing.storageClassName | default (.Values.record).storageClass }}
   storageClassName: {{ . }}
   {{- end }}
   resources:
-    requests: {storage: {{ include "muster.recordSize" . }}}
+    requests: {storage: {{ $size }}}
 {{- end }}
