@@ -12,6 +12,7 @@ from scheduler.messages import refusal_messages
 from scheduler.model import devices, reasons
 from scheduler.placement import placements
 from scheduler.service.offline import clusters, jobs
+from scheduler.workloads import operators
 
 
 def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment:
@@ -81,12 +82,13 @@ def _unavailable(cluster: clusters.Cluster) -> int:
 
 
 def _name(job: jobs.Job) -> tuple[str, str, str]:
-    """Return namespace, kind and name of the object that users know a job by."""
+    """Return namespace, kind and name of the object that users know a job by, and after the name its replica or stage."""
     identity, owner = job.seen.identity, job.seen.owner
-    kind = identity.where.partition(" ")[0] if owner.kind in ("", "Pod") else owner.kind
-    # An owner may have several gangs: stages, or replicas.
-    own = identity.name.partition(f"-{identity.owner}")[2]
-    return identity.namespace, kind, identity.owner + own
+    kind, name = (owner.kind, owner.name)
+    if kind in ("", "Pod"):
+        kind, name = identity.where.partition(" ")[0], identity.owner
+    stage = identity.name.removeprefix(operators.of(identity).identity(identity.namespace, identity.owner).name)
+    return identity.namespace, kind, name + stage * (stage != identity.name)
 
 
 def _partly_started(job: jobs.Job, milli: int) -> report_types.PartlyStarted:

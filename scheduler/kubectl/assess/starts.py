@@ -1,6 +1,6 @@
 """Submits the pending jobs of a cluster to a copy of its decision machine."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import decision_machine, effects, events
@@ -67,11 +67,19 @@ def serve(cluster: clusters.Cluster, asked: Sequence[Submission], explain: bool)
     own = ((*each.job.pending, *(each.job.bound if each.whole else ())) for each in asked)
     if holders := [holder for members in own for holder in cluster.usage.holders(members)]:
         outcome.machine.handle(events.Vacated(holders[0], tuple(holders[1:])), 0.0)
+    # Capacity only shrinks from here on, so the first gang that waits stands for all later ones that ask for the same.
+    first: dict[gangs.Gang, str] = {}
     for in_kueue in (False, True):
-        queued = [each.gang for each in asked if each.gang is not None and each.job.in_kueue == in_kueue]
-        for gang in queued:
-            _submit(gang, outcome)
-        outcome.answers.update(_refusals(outcome.machine, queued) if explain else ())
+        waiting: dict[str, str] = {}
+        for gang in (each.gang for each in asked if each.gang is not None and each.job.in_kueue == in_kueue):
+            request = replace(gang, name="", tenant="", template="", decision_id="")
+            if request not in first:
+                _submit(gang, outcome)
+                if gang.name not in outcome.answers:
+                    first[request] = gang.name
+            if request in first:
+                waiting[gang.name] = first[request]
+        outcome.answers.update(_refusals(outcome.machine, waiting) if explain else ())
     return outcome
 
 
@@ -85,15 +93,9 @@ def _submit(gang: gangs.Gang, outcome: Outcome) -> None:
             outcome.answers[effect.gang.name] = diagnosed.rejection
 
 
-def _refusals(
-    machine: decision_machine.Machine, queued: Sequence[gangs.Gang]
-) -> Iterator[tuple[str, reasons.Rejection]]:
-    """Yield why gangs wait. One diagnosis holds for all gangs that ask for the same."""
-    by_shape: dict[int, reasons.Rejection | None] = {}
-    for gang in queued:
-        if (entry := machine.queue.waiting.get(gang.name)) is None:
-            continue
-        if id(entry.shape) not in by_shape:
-            by_shape[id(entry.shape)] = diagnoses.why(machine, gang.name)
-        if (refusal := by_shape[id(entry.shape)]) is not None:
-            yield gang.name, replace(refusal, gang=gang.name)
+def _refusals(machine: decision_machine.Machine, waiting: Mapping[str, str]) -> Iterator[tuple[str, reasons.Rejection]]:
+    """Yield why gangs wait; `waiting` has for each the gang that stands for it in the machine's queue."""
+    diagnosed = {name: diagnoses.why(machine, name) for name in dict.fromkeys(waiting.values())}
+    for name, first in waiting.items():
+        if (refusal := diagnosed[first]) is not None:
+            yield name, replace(refusal, gang=name)

@@ -95,17 +95,26 @@ class JobReader:
         self._has_volumes = has_volumes(known)
 
     def all(self) -> Iterator[Job]:
-        """Yield all jobs, but for standalone pods that have a node."""
+        """Yield all jobs, but for those that run whole on one node: most do, and they lose nothing."""
         with_pods = set()
         for identity in self._known.gangs.identities():
             members = self._known.gangs.members(identity.key)
             living = [pod for pod in members if not pod.gone and asks_for_devices(pod)]
             if living:
                 with_pods.add(identity.key)
-                if not (identity.kind == identities.STANDALONE and living[0].node):
+                on_one_node = all(pod.node and pod.node == living[0].node for pod in living)
+                if not on_one_node or self._lacks_pods(identity, members):
                     yield from self._of_pods(identity, members)
         yield from (job for job in self._in_kueue() if identities.base(job.seen.identity).key not in with_pods)
         self._known.fleet_changed |= self._supposed.fleet_changed
+
+    def _lacks_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
+        """Return whether a gang has fewer pods than its owner wants, or that is not known."""
+        try:
+            stages = operators.of(identity).outline(identity, members, self._view.objects)
+        except ValueError:
+            return True
+        return sum(len(part.slots) for stage in stages for part in stage.parts) > sum(not pod.gone for pod in members)
 
     def _of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Iterator[Job]:
         listed = {pod.uid: pod for pod in members if asks_for_devices(pod) and not (pod.gone or pod.deleting)}
