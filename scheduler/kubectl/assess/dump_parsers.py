@@ -200,7 +200,7 @@ class _Yaml(yaml.composer.Composer, yaml.constructor.SafeConstructor, yaml.resol
         self.get_event()
 
     def value(self) -> Any:
-        return self.construct_document(self.compose_node(None, 0))  # type: ignore[no-untyped-call]
+        return self.construct_document(self.compose_node(None, 0))
 
 
 _Yaml.add_constructor("tag:yaml.org,2002:timestamp", _Yaml.construct_scalar)  # type: ignore[type-var]  # times stay text

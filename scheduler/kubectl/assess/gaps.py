@@ -19,6 +19,7 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     """Yield a sentence for each gap."""
     yield from _of_nodes(cluster)
     yield from _of_levels(cluster)
+    yield from _of_podless_groups(cluster)
     if unreadable := cluster.known.store.unreadable:
         (store, key), problem = min(unreadable.items())
         yield (
@@ -68,6 +69,20 @@ def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
         f"{which} rack label that Muster knows, so jobs there are compared by zone at most. "
         f"If a label names the racks, add --level-labels {label}."
     )
+
+
+def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
+    """Yield the jobs whose pods are created only once another scheduler has admitted their PodGroup, as Volcano does."""
+    known, kinds = cluster.known, set(operators.registry().groups_by_key.values())
+    groups = (kind(*key, item) for kind in kinds for key, item in known.store[kind.watch.store].items())
+    waiting = (
+        group for group in groups if group.awaits_verdict() and not known.gangs.naming(group.namespace, group.name)
+    )
+    if named := sorted(f"{group.namespace}/{group.name}" for group in waiting):
+        yield (
+            f"{reasons.counted(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.first(named, NAMED)}). "
+            "A job without pods is listed as pending only if Kueue holds it."
+        )
 
 
 def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:

@@ -18,7 +18,7 @@ DEFINITIONS = {
     "while another job still waits for GPUs. Running pods stay where they are. A job that could never fit is no demand.",
     "pending": "Muster's decision machine gets the jobs by priority, then by age, and starts each one that fits whole. "
     "Partly started jobs give their GPUs back first, because Muster would not have started a part. Nothing is preempted, "
-    "and no quota applies. Jobs that Kueue has not admitted come last, without the flavor that Kueue will assign.",
+    "and no quota applies. Jobs that Kueue has not admitted come last, and may use the nodes of any flavor.",
 }
 
 ACCOUNT = {
@@ -79,8 +79,8 @@ def summary(found: report_types.Assessment) -> Iterator[str]:
 def _losses(found: report_types.Assessment) -> Iterator[str]:
     account = found.gpus
     if found.partly_started:
-        jobs = reasons.counted(len(found.partly_started), "partly started job holds", "partly started jobs hold")
-        yield f"{jobs} {_gpus(account.partly_started)}."
+        hold = reasons.counted(len(found.partly_started), "partly started job holds", "partly started jobs hold")
+        yield f"{hold} {_gpus(account.partly_started)}."
     if found.across_racks:
         jobs, now = found.across_racks, sum(bool(job.fits_now_in) for job in found.across_racks)
         level = jobs[0].level if len({job.level for job in jobs}) == 1 else "rack"

@@ -25,8 +25,13 @@ def read(listing: listings.Listing) -> Cluster:
     """Return the cluster of a listing to which all objects were added, under the default scoring policy."""
     known, policy = listing.known, policies.load(policies.DEFAULT)
     known.look_for(ANY_TAINT)
-    for nodes in {pod.nodes for pod in known.store["pods"].values() if jobs.asks_for_devices(pod)}:
+    with_devices = [pod for pod in known.store["pods"].values() if jobs.asks_for_devices(pod)]
+    for nodes in {pod.nodes for pod in with_devices}:
         known.look_for(nodes)
+    # The scheduler finds that out by a dry run, which is a write. One pod without the toleration disproves it.
+    known.adds_tolerations = all(
+        pod.nodes.tolerates([(resource, "", "NoSchedule")]) for pod in with_devices for resource, _ in pod.extended
+    )
     while True:  # the fleet keeps only the node labels that were asked for, and reading a job may ask for more
         compiled = known.compile(policy)
         known.fleet_changed = False

@@ -2,6 +2,7 @@
 
 import contextlib
 import copy
+import functools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -9,9 +10,9 @@ from scheduler.cluster import fleet, mirrored_objects, shared_claims, world
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import workload_gang
 from scheduler.lifecycle.views import gang_views, workload_priorities
-from scheduler.model import names, plugin_resources, requests
+from scheduler.model import names, node_admission, plugin_resources, requests
 from scheduler.node_rules import registry
-from scheduler.objects import kueue, pod_defaults, pods
+from scheduler.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.web.pod_rules import former_places
 from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition, roles, well_known
 from scheduler.workloads.groups import batch_pod_groups
@@ -93,6 +94,10 @@ class JobReader:
         self._view = _ResubmittedView(self._supposed)
         self._priorities = workload_priorities.WorkloadPriorities(known)
         self._has_volumes = has_volumes(known)
+        flavors = known.store[kueue.FLAVORS].values()
+        self._any_flavor = node_admission.Admission(
+            tolerations=tuple(each for flavor in flavors for each in flavor.nodes.tolerations)
+        )
 
     def all(self) -> Iterator[Job]:
         """Yield all jobs, but for those that run whole on one node: most do, and they lose nothing."""
@@ -128,7 +133,8 @@ class JobReader:
             if not all(pod.deleting for pod in own):
                 in_kueue = not bound and any(well_known.KUEUE_ADMISSION_GATE in pod.gates for pod in pending)
                 created = min((pod.created for pod in pending or bound), default="")
-                yield Job(self._priorities.apply(seen), bound, pending, in_kueue, created)
+                seen = self._priorities.apply(seen)
+                yield Job(self._with_any_flavor(seen) if in_kueue else seen, bound, pending, in_kueue, created)
 
     def _recreated(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod as Muster's webhook would leave it at its creation, and once Kueue has admitted it."""
@@ -163,14 +169,24 @@ class JobReader:
             if uid in queued or (QUEUE_NAME in outlines.labels(item) and uid not in stopped):
                 read.add(identity.key)
                 if seen := self._of_templates(identity, item):
-                    yield Job(self._priorities.apply(seen), in_kueue=True, created=_created(item))
+                    yield Job(
+                        self._with_any_flavor(self._priorities.apply(seen)), in_kueue=True, created=_created(item)
+                    )
         for workload in filter(_is_queued, workloads):
             if workload.of_plain_pods or workload_gang.key(workload, self._view) in read:
                 continue
             with contextlib.suppress(ValueError):  # it asks for no devices, or its pods are placed one by one
                 seen = workload_gang.of(workload, self._view, self._compiled)
                 created = _created(store["workloads.raw"][workload.namespace, workload.name])
-                yield Job(seen, in_kueue=True, created=created)
+                yield Job(self._with_any_flavor(seen), in_kueue=True, created=created)
+
+    def _with_any_flavor(self, seen: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
+        """Return a gang with the tolerations of all ResourceFlavors: Kueue adds those of the one that it will assign."""
+        if seen.gang is None or not self._any_flavor.tolerations:
+            return seen
+        add = functools.partial(node_selection.both, other=self._any_flavor)
+        tolerant = tuple(replace(role, request=role.request.with_nodes(add)) for role in seen.gang.roles)
+        return replace(seen, gang=replace(seen.gang, roles=tolerant))
 
     def _suspended(self) -> Iterator[tuple[observed_gangs.Identity, JsonObject]]:
         """Yield the gangs of suspended owners that are no part of another job."""

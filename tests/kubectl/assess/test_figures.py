@@ -209,6 +209,27 @@ def test_workloads_give_priorities_and_the_jobs_of_other_operators(tmp_path):
     ]
 
 
+def test_suspended_jobs_get_the_tolerations_that_admission_and_kueue_will_add(tmp_path):
+    dump = dumps.Dump()
+    dump.node("tainted", taints=[{"key": key, "effect": "NoSchedule"} for key in (dumps.GPU, "spot")])
+    dump.suspended("queued", 1, 1)
+    assert verdicts(dump.assess(tmp_path)) == {"queued": "TaintsNotTolerated"}
+    spec = {"tolerations": [{"key": "spot", "operator": "Exists"}]}
+    del dump.add("kueue.x-k8s.io/v1beta2", "ResourceFlavor", "spot", spec=spec)["metadata"]["namespace"]
+    assert verdicts(dump.assess(tmp_path)) == {"queued": "FitsOnceAdmitted"}
+    dump.pod("shows-that-admission-adds-none", 1)
+    assert verdicts(dump.assess(tmp_path))["queued"] == "TaintsNotTolerated"
+
+
+def test_a_job_that_volcano_has_not_enqueued_is_named(tmp_path):
+    dump = dumps.Dump().racks(a=1)
+    owned = {"ownerReferences": [dumps.reference(dump.add("batch.volcano.sh/v1alpha1", "Job", "later"))]}
+    dump.add(
+        "scheduling.volcano.sh/v1beta1", "PodGroup", "later", owned, spec={"minMember": 2}, status={"phase": "Pending"}
+    )
+    assert dump.assess(tmp_path).notes[-1].startswith("1 PodGroup has no pods yet (ml/later)")
+
+
 def test_a_volume_keeps_a_job_in_its_zone(tmp_path):
     dump, zone = dumps.Dump(), "topology.kubernetes.io/zone"
     dump.node("full", {zone: "x", dumps.RACK: "a"})
