@@ -12,7 +12,7 @@ from rich import console
 from simulator import whole_files
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
-from tests.bench import core, figure, forecasts, gangs, host, openb, room
+from tests.bench import assess, core, figure, forecasts, gangs, host, openb, room
 from tests.bench.cluster import full_clusters, live, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
@@ -104,6 +104,13 @@ def run_full(nodes: str, check: bool) -> None:
     """Take start, memory and long steps of the scheduler on a cluster with 30 pods for each node."""
     [fleet] = (fleet for fleet in stock.FLEETS if nodes == str(len(fleet)))
     finish("full", list(progress(figure.take("full", full_clusters.measurements(fleet)))), check)
+
+
+@bench.command("assess")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_assess(check: bool) -> None:
+    """Take time and memory of kubectl muster assess on the dump of 5,000 nodes."""
+    finish("assess", list(progress(figure.take("assess", assess.measurements()))), check)
 
 
 @bench.command("live")
