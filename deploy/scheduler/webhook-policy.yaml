@@ -1,6 +1,6 @@
 # The gate without a webhook, for Kubernetes 1.36 and later: the API server itself gates pods in managed namespaces.
 #
-# It cannot look at claims, so it gates every pod with claims, and the scheduler takes the gate off those that are not
+# It cannot look at claims, so it gates every pod with claims or accelerators, and the scheduler ungates those that are not
 # Muster's. It gives no gang label and no decision id (the scheduler adds the label when it has the pod) and refuses no
 # contradiction: those show up in the status of the GangPlacement. Apply either this or webhook.yaml; with both, each
 # leaves alone what the other has done.
@@ -27,8 +27,15 @@ spec:
   - name: has-no-node
     expression: "!has(object.spec.nodeName) || object.spec.nodeName == ''"
   variables:
-  - name: claims
-    expression: has(object.spec.resourceClaims) && size(object.spec.resourceClaims) > 0
+  # The pattern is that of scheduler/model/plugin_resources.py. An extended resource always has a limit.
+  - name: accelerators
+    expression: >-
+      '^(nvidia[.]com/gpu|amd[.]com/gpu|gpu[.]intel[.]com/i915|gpu[.]intel[.]com/xe|habana[.]ai/gaudi|aws[.]amazon[.]com/neuron|aws[.]amazon[.]com/neurondevice|google[.]com/tpu|nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore)$'
+  - name: devices
+    expression: >-
+      has(object.spec.resourceClaims) && size(object.spec.resourceClaims) > 0
+      || [object.spec.containers, object.spec.?initContainers.orValue([])].exists(several, several.exists(container,
+      container.?resources.?limits.orValue({}).exists(name, amount, name.matches(variables.accelerators) && string(amount) != '0')))
   - name: space
     expression: >-
       has(namespaceObject.metadata.labels) && 'muster.dev/tenant' in namespaceObject.metadata.labels
@@ -65,7 +72,7 @@ spec:
   - patchType: JSONPatch
     jsonPatch:
       expression: >-
-        !variables.claims ? [] : (
+        !variables.devices ? [] : (
           variables.planned.map(key, '/metadata/annotations/' + jsonpatch.escapeKey(key))
           + variables.pins.map(pin, '/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution' + pin)
           + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
@@ -74,7 +81,7 @@ spec:
   - patchType: ApplyConfiguration
     applyConfiguration:
       expression: >-
-        variables.claims ? Object{
+        variables.devices ? Object{
           metadata: Object.metadata{labels: {"muster.dev/tenant": variables.tenant}},
           spec: Object.spec{schedulingGates: [Object.spec.schedulingGates{name: "muster.dev/placement"}]}
         } : Object{}

@@ -1,4 +1,4 @@
-# Pods that claim our devices in managed namespaces come into being with the gate muster.dev/placement.
+# Pods that ask for GPUs in managed namespaces, by an extended resource or by claims, are created with the gate muster.dev/placement.
 #
 #   kubectl label namespace ml muster.dev/managed=true
 #
@@ -19,7 +19,7 @@ webhooks:
     service: {namespace: muster-system, name: muster-scheduler, path: /mutate-pods, port: 443}
   admissionReviewVersions: [v1]
   sideEffects: None
-  # A pod that comes ungated waits for the device taint and is adopted; it had better not wait for a webhook that is down.
+  # A webhook that is down must not stop pods from being created. docs/install.md says what becomes of those without the gate.
   failurePolicy: Ignore
   timeoutSeconds: 2
   # Others may add claims to the pod after us. The API server then asks again, but only whom it has asked before: so there

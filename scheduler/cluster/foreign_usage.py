@@ -264,9 +264,9 @@ class ForeignUsage:
         What a device plugin can't allocate is held in the same way, for no pod to have.
         """
         names = {f"taint/{node}/{name}": (node, name) for node, name in tainted}
-        unallocatable = {f"taint/{each.topology.name}": each for each in live.machines() if each.unallocatable}
-        yield from self._all_gone("taint", names.keys() | unallocatable.keys())
-        for holder, host in unallocatable.items():
+        short = {unallocatable(each.topology.name): each for each in live.machines() if each.unallocatable}
+        yield from self._all_gone("taint", names.keys() | short.keys())
+        for holder, host in short.items():
             use = with_plugin_devices(snapshots.Grant(0, pods=0), host, host.unallocatable)
             yield from self._there(holder, host.topology.name, use)
         closing: dict[str, dict[str, tuple[int, int]]] = {}
@@ -335,6 +335,11 @@ def _use(pod: pods.Pod) -> snapshots.Grant:
 def _grant(cpu_milli: int, memory_mib: int, others: tuple[tuple[str, int], ...]) -> snapshots.Grant:
     counted = tuple(sorted((name, count) for name, count in others if count))
     return snapshots.Grant(0, cpu_milli=cpu_milli, memory_mib=memory_mib, resources=counted)
+
+
+def unallocatable(node: str) -> str:
+    """Return the name of the holder of what the device plugins of a node can't allocate."""
+    return f"taint/{node}"
 
 
 def with_plugin_devices(

@@ -105,7 +105,8 @@ def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer
     top = _vertex(tree.names, under)
     lowest = int(tree.level[top]) + depth if depth else len(tree.levels)
     wanted = [v for v in range(top, int(tree.end[top])) if tree.level[v] < lowest]
-    shown = domains(snapshot, wanted[:MAX_DOMAINS], use_without(snapshot, unavailable_gpus.of(compiled, snapshot)))
+    unavailable = unavailable_gpus.of(compiled, snapshot, explainer.loop.machine.foreign)
+    shown = domains(snapshot, wanted[:MAX_DOMAINS], use_without(snapshot, unavailable))
     return answer_types.Topology(
         by=explainer.by(),
         levels=list(tree.levels),
@@ -144,7 +145,7 @@ def domains(
 def top(explainer: explain_gangs.Explain, most: int) -> answer_types.Top:
     """Return the fleet at a glance, with at most so many nodes."""
     snapshot = explainer.loop.machine.snapshot
-    unavailable = unavailable_gpus.of(explainer.loop.compiled, snapshot)
+    unavailable = unavailable_gpus.of(explainer.loop.compiled, snapshot, explainer.loop.machine.foreign)
     counted = use_without(snapshot, unavailable)
     return answer_types.Top(
         by=explainer.by(),

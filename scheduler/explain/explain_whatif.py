@@ -329,7 +329,7 @@ class _Names:
         named = {name: each for (_, name), each in known.store["classes"].items()}
         held = self._held.setdefault(node, set())
         specs = asked.specs.get(role.request)
-        if specs is None:  # no pod of this role was sent
+        if specs is None or machine.plugin_devices:  # no pod of this role was sent, or the kubelet chooses
             return []
         ids = (NEW,) * device_assignment.most_shares(specs, grant)
         try:

@@ -103,7 +103,7 @@ def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_t
         node, gpus = nodes[grant.node]
         held = [
             answer_types.Device(claim="", request="", driver="", pool=node, device=gpus[gpu], share_id="")
-            for gpu in grant.gpus
+            for gpu in (grant.gpus if gpus else ())
         ]
         yield answer_types.Member(rank=rank, role=role.name, pod="", node=node, devices=held)
 

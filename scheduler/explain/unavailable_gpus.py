@@ -1,11 +1,13 @@
 """Why Muster can't allocate some GPUs: they have failed, or another program gives them out."""
 
+from collections import Counter
 from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.cluster import fleet
+from scheduler.cluster import fleet, foreign_usage
+from scheduler.gang import foreign_pods
 from scheduler.objects import resource_slices
 from scheduler.snapshot import snapshots
 
@@ -42,8 +44,13 @@ class Unavailable:
         return self.failed | self.held_by_plugin | self.held_by_driver
 
 
-def of(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> Unavailable:
-    """Sort the tainted GPUs by cause. The snapshot alone can't: there a tainted GPU is taken, like one that a pod uses."""
+def of(
+    compiled: fleet.Compiled, snapshot: snapshots.Snapshot, foreign: foreign_pods.ForeignPods | None = None
+) -> Unavailable:
+    """Sort the tainted GPUs by cause. The snapshot alone can't: there a tainted GPU is taken, like one that a pod uses.
+
+    What a device plugin can't allocate has failed; `foreign` knows which indices stand for that.
+    """
     topology = snapshot.topology
     failed = snapshot.failed_gpus.copy()
     held = {fleet.PLUGGED: np.zeros_like(failed), fleet.CONTESTED: np.zeros_like(failed)}
@@ -54,5 +61,13 @@ def of(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> Unavailable:
             if row not in bits:
                 bits[row] = {gpu.name: 1 << gpu.index for gpu in topology.nodes[row].gpus}
             masks[row] |= bits[row].get(device, 0)
+    counts = Counter(
+        node for node, why in compiled.closed_gpus_at if why == fleet.UNALLOCATABLE and node in topology.row
+    )
+    for node, count in counts.items():
+        row, taken = topology.row[node], foreign.taken(foreign_usage.unallocatable(node)) if foreign else None
+        idle = taken.gpus if taken else ()
+        in_use = (gpu for gpu in reversed(range(int(topology.gpus[row]))) if gpu not in idle)
+        failed[row] |= sum(1 << gpu for gpu in (*idle, *in_use)[:count])
     by_plugin = held[fleet.PLUGGED] & ~failed
     return Unavailable(failed, by_plugin, held[fleet.CONTESTED] & ~failed & ~by_plugin)

@@ -20,7 +20,7 @@ GPU_LABELS: Mapping[str, str | None] = {
 DEVICE_CLASSES = tuple(f"{name}.muster.dev" for name in ("accelerator", "gpu", "mig", "nic", "nvlink", "shared"))
 
 WEBHOOKS = {
-    "placement.muster.dev": "gates new pods of managed namespaces that ask for GPUs by claims",
+    "placement.muster.dev": "gates new pods of managed namespaces that ask for GPUs",
     "scoring.muster.dev": "sees new pods with claims in other namespaces, and changes only those that ask for owned devices",
     "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
 }

@@ -114,7 +114,8 @@ def of(seen: Nodes, namespace: str, now: float) -> Iterator[Finding]:
         )
     without = (node for node in seen.nodes.values() if node.name not in seen.drivers and not node.published)
     for why, names in by_owner(without).items():
-        yield Finding("nodes", "ok", f"Muster's driver has no ready pod on {findings.some(names)}: {why}")
+        where = "Muster's driver has no ready pod on" if seen.drivers or seen.unready else "on"
+        yield Finding("nodes", "ok", f"{where} {findings.some(names)}: {why}")
     if served := sum(node.published and not node.contested for node in seen.nodes.values()):
         yield Finding("nodes", "ok", f"Muster's driver serves {reasons.counted(served, 'node')}")
 
@@ -137,11 +138,15 @@ def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) ->
         observation = f"stands by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
         return Finding("driver", "ok", observation, hand_over(standing_by[0]))
     others = {name: sum(bool(node.devices_of(name)) for node in seen.nodes.values()) for name in vendors.PLANNED}
-    if any(others.values()) and not seen.drivers and not seen.unready:
-        each = (f"{name} publishes on {reasons.counted(count, 'node')}" for name, count in others.items() if count)
+    each = [f"{name} publishes on {reasons.counted(count, 'node')}" for name, count in others.items() if count]
+    if plugins := sum(node.has_planned_plugin for node in seen.nodes.values()):
+        each.insert(0, f"device plugins offer on {reasons.counted(plugins, 'node')}")
+    if each and not seen.drivers and not seen.unready:
         planned = f"Muster plans the GPUs that {', and that '.join(each)}"
         return Finding("driver", "ok", f"runs on no node; {planned}")
     remedy = f"see kubectl -n {namespace} get pods, and `muster-dra-driver doctor` in one of the driver's"
+    if not (seen.drivers or seen.unready):
+        remedy = "see whether a device plugin or a DRA driver runs on the GPU nodes; for Muster's: docs/install.md"
     return Finding("driver", "warn", "no devices are published", remedy)
 
 

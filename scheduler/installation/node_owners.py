@@ -11,7 +11,7 @@ from typing import Literal
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import claims, names, other_owners, quantities
+from scheduler.model import claims, names, other_owners, plugin_resources, quantities
 from scheduler.model.resource_slices import nvidia_reader
 
 NOT_FINISHED = "status.phase!=Succeeded,status.phase!=Failed"
@@ -73,6 +73,11 @@ class Node:
     def served_by(self) -> str:
         """Return in words who else serves the node, "" for nobody."""
         return ", and ".join(dict.fromkeys(map(str, self.others)))
+
+    @property
+    def has_planned_plugin(self) -> bool:
+        """Return whether a device plugin offers accelerators there that Muster plans."""
+        return any(each.kind == "device-plugin" and plugin_resources.is_accelerator(each.name) for each in self.others)
 
     def devices_of(self, driver: str) -> int:
         """Count the devices that a driver publishes for the node."""

@@ -38,7 +38,8 @@ def of(
     """Yield the findings of an installation; `managed` are the names of the managed namespaces."""
     drivers = by_driver(seen.nodes.values(), protection.rules)
     own = drivers.pop(claims.DRIVER, None)
-    if own or seen.drivers or not drivers or protection.rules.cover(claims.DRIVER):
+    served = drivers or any(node.has_planned_plugin for node in seen.nodes.values())
+    if own or seen.drivers or not served or protection.rules.cover(claims.DRIVER):
         yield _own_devices(own or Devices(), protection.rules)
     yield from other_devices(drivers, managed, protection.rules)
     if protection.rules.selectors:

@@ -152,12 +152,20 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
             observation,
             f"label every namespace that will use them as managed: {node_findings.MANUAL}",
         )
+    if plugins := sum(node.has_planned_plugin for node in cluster.nodes.values()):
+        observation = (
+            f"gangs would be planned on the device plugins of {reasons.counted(plugins, 'node')}; "
+            "with --set driver.enabled=false no pod runs there, and what follows about Muster's driver does not apply"
+        )
+        yield Finding("device plugins", "ok", observation)
     yield from _driver(cluster)
     others = ownership_findings.by_driver(cluster.nodes.values(), cluster.protection.rules)
     others.pop(claims.DRIVER, None)
     yield from ownership_findings.other_devices(others, cluster.gated, cluster.protection.rules)
     if cluster.gated:
-        yield Finding("namespaces", "ok", f"new pods that claim GPUs would be gated in {findings.some(cluster.gated)}")
+        yield Finding(
+            "namespaces", "ok", f"new pods that ask for GPUs would be gated in {findings.some(cluster.gated)}"
+        )
     else:
         yield Finding(
             "namespaces", "ok", f"no pod would be gated, since no namespace has the label {names.MANAGED}=true"

@@ -9,7 +9,7 @@ from scheduler.gang import capacity_search, effects
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import scheduler_signs
 from scheduler.messages import refusal_messages, step_messages
-from scheduler.model import fabrics, gangs, names, node_admission, reasons, requests
+from scheduler.model import fabrics, gangs, names, node_admission, plugin_resources, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
 from scheduler.placement.packing import separate_shares
@@ -518,7 +518,8 @@ def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> 
 
 def asks(request: requests.PodRequest) -> str:
     """Say what a pod asks for."""
-    models = f" ({' or '.join(dict.fromkeys(request.gpu_models))})" if request.gpu_models else ""
+    named = dict.fromkeys(plugin_resources.resource_of(model) or model for model in request.gpu_models)
+    models = f" ({' or '.join(named)})" if named else ""
     times = f"{request.gpus} x " if request.gpus > 1 else ""
     gpus = {
         requests.RequestKind.CPU: "",

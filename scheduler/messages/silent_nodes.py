@@ -36,7 +36,7 @@ wording.define(
     DevicePluginNodes=lambda resource, nodes: (
         f"nodes of a device plugin serve no claims, and {resource} becomes a claim in namespaces with the "
         f"label {names.MANAGED}: {reasons.first(nodes, NAMED)}; run a DRA driver there in the place of the plugin, "
-        "or run the pod in a namespace without the label"
+        f"or label the namespace {names.DEVICE_PLUGIN}=true and recreate the pod"
     ),
 )
 
@@ -49,7 +49,8 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     selected = admissions.of_any_pod(topology, gang).selected
     # These offer what the webhook turns into claims: they look free to whoever asked by that name.
-    plugged = {topology.nodes[row].name: resource for row, resource in _offers(live, topology) if selected[row]}
+    offers = () if any(member.pod.plugin_devices for member in wait.workload.members) else _offers(live, topology)
+    plugged = {topology.nodes[row].name: resource for row, resource in offers if selected[row]}
     if plugged:
         yield Cause.of("DevicePluginNodes", resource=min(plugged.values()), nodes=tuple(plugged))
     if wait.refusal.reason is reasons.Reason.NO_SUCH_NODE:
@@ -70,8 +71,13 @@ def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: ga
         nodes = tuple(filter(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))))
         if nodes and not topology.gpus[selected].any():
             yield Cause.of("SelectedWithoutGPUs", nodes=nodes)
-        elif down := tuple(filter(live.lacks_driver, nodes)):
+        elif down := tuple(node for node in filter(live.lacks_driver, nodes) if not _has_plugin(live, node)):
             yield Cause.of("SelectedWithoutDriver", nodes=down)
+
+
+def _has_plugin(live: fleet.Fleet, node: str) -> bool:
+    machine = live.machine(node)
+    return machine is not None and bool(machine.plugin_devices)
 
 
 @lru_cache(maxsize=1)
@@ -88,4 +94,8 @@ def _rows(live: fleet.Fleet, topology: topologies.Topology) -> tuple[int, ...]:
     nodes = (live.node(node.name) for node in topology.nodes)
     types = [dict(node.labels).get(TYPE) if node else None for node in nodes]
     with_gpus = {kind for kind, gpus in zip(types, topology.gpus.tolist(), strict=True) if kind and gpus}
-    return tuple(row for row, kind in enumerate(types) if kind in with_gpus and not topology.gpus[row])
+    return tuple(
+        row
+        for row, kind in enumerate(types)
+        if kind in with_gpus and not (topology.gpus[row] or topology.nodes[row].accelerators)
+    )

@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 
 from scheduler.gang import effects, events
-from scheduler.model import causes, gangs, node_admission, reasons
+from scheduler.model import causes, gangs, node_admission, plugin_resources, reasons
 from scheduler.placement import placements
 from scheduler.record import journals, logs
 
@@ -136,18 +136,26 @@ def ended(folder: Path, most: int) -> list[tuple[float, str]]:
 
 
 def node_devices(folder: Path, fleet: str) -> list[tuple[str, tuple[str, ...]]]:
-    """Return the nodes of a fleet in the order of their numbers, each with the names of its GPUs.
+    """Return the nodes of a fleet in the order of their numbers, each with the names of its GPUs; none where a plugin has them.
 
     Raises
     ------
     OSError
     """
     nodes = msgspec.json.decode(journals.read_fleet(folder, fleet), type=_Fleet).nodes
-    return [(node.name, tuple(gpu.device_name or f"gpu-{gpu.index}" for gpu in node.gpus)) for node in nodes]
+    named = (
+        (node.name, [gpu for gpu in node.gpus if not plugin_resources.resource_of(gpu.model.name)]) for node in nodes
+    )
+    return [(name, tuple(gpu.device_name or f"gpu-{gpu.index}" for gpu in gpus)) for name, gpus in named]
+
+
+class _Model(msgspec.Struct):
+    name: str
 
 
 class _Gpu(msgspec.Struct):
     index: int
+    model: _Model
     device_name: str = ""
 
 

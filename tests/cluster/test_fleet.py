@@ -115,7 +115,7 @@ def test_nodes_without_slices_have_extended_gpus_that_no_claim_means() -> None:
     live.update(nodes.read(node_object("n", labels, **{"nvidia.com/gpu": "4"})))
     live.update(nodes.read(node_object("m")))
     plain, machine = live.compile(MUSTER).topology.nodes
-    assert [gpu.model.name for gpu in machine.gpus] == ["nvidia.com/gpu:NVIDIA-L40S"] * 4
+    assert [gpu.model.name for gpu in machine.gpus] == ["nvidia.com/gpu:L40S"] * 4
     assert plain.gpus == ()
 
 

@@ -158,7 +158,8 @@ class NodeLink(Value, frozen=True):
 class Node(Value, frozen=True):
     """A node with its devices; `closed` says why nothing new can start there, "" where it can.
 
-    `linksAre` is ``stated`` by the driver, ``assumed`` from the machine model, or ``unknown``.
+    `linksAre` is ``stated`` by the driver, ``assumed`` from the machine model, or ``unknown``. Where `kubeletChooses`, a device
+    plugin serves the node: `devices` count its GPUs, and their order says nothing about which one a pod has.
     """
 
     by: answer_types.Replica
@@ -171,6 +172,7 @@ class Node(Value, frozen=True):
     devices: list[NodeDevice]
     links: list[NodeLink]
     links_are: str = "stated"
+    kubelet_chooses: bool = False
 
 
 class Room(Value, frozen=True):

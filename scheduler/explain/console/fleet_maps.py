@@ -107,7 +107,8 @@ class FleetMap:
     def _devices(self, loop: loop_views.LoopView, held: Sequence[placements.Placement]) -> Ints:
         """Return of each node with GPUs whether it is open, its failed GPUs, and the owner of each GPU, (N, 2 + G)."""
         self._number(held)
-        snapshot, unavailable = loop.machine.snapshot, unavailable_gpus.of(loop.compiled, loop.machine.snapshot)
+        snapshot = loop.machine.snapshot
+        unavailable = unavailable_gpus.of(loop.compiled, snapshot, loop.machine.foreign)
         size = len(snapshot.topology.nodes), snapshot.topology.width
         # A taint is a holder too: what it holds is unavailable, and no pod has it.
         strange, tainted = loop.machine.foreign.grants(), unavailable.every

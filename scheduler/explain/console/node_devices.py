@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from scheduler.common.http import problems
 from scheduler.explain import explain_fleet, explain_gangs, unavailable_gpus
 from scheduler.explain.console import console_types
+from scheduler.model import plugin_resources
 
 
 def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int]) -> console_types.Node:
@@ -21,7 +22,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
     if row is None:
         why = compiled.rejected.get(name, "it has no such node, or the node has no devices of Muster")
         raise problems.NotFound(f"node {name} is not in the fleet: {why}")
-    unavailable = unavailable_gpus.of(compiled, snapshot)
+    unavailable = unavailable_gpus.of(compiled, snapshot, machine.foreign)
     hardware = topology.nodes[row]
     taints: dict[str, list[str]] = {}
     held: dict[str, str] = {}
@@ -42,7 +43,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
         use=use,
         devices=[
             console_types.NodeDevice(
-                name=gpu.name,
+                name=plugin_resources.resource_of(gpu.model.name) or gpu.name,
                 model=gpu.model.name,
                 memory_mib=gpu.model.memory_mib,
                 numa=gpu.numa,
@@ -60,6 +61,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
             for link in hardware.nvlinks
         ],
         links_are=hardware.links.value,
+        kubelet_chooses=plugin_resources.is_plugin_node(hardware),
     )
 
 

@@ -55,7 +55,7 @@ class Cluster(registry.Collector):
         core = loop.machine
         if self._models is None or self._models.topology is not core.snapshot.topology:
             self._models = fleet.models(core.snapshot.topology)
-        unavailable = unavailable_gpus.of(loop.compiled, core.snapshot)
+        unavailable = unavailable_gpus.of(loop.compiled, core.snapshot, core.foreign)
         elsewhere = {"held_by_plugin": unavailable.held_by_plugin, "held_by_driver": unavailable.held_by_driver}
         yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())

@@ -79,7 +79,7 @@ async def test_a_pod_hears_why_the_free_gpus_of_a_device_plugin_are_not_for_it(
     await home.create(pod)
     said = " ".join(await home.until(lambda: event_counts(home, "w")))
     assert "nvidia.com/gpu becomes a claim in namespaces with the label muster.dev/managed: plugged" in said
-    assert "run a DRA driver there in the place of the plugin, or run the pod in a namespace without the label" in said
+    assert "in the place of the plugin, or label the namespace muster.dev/device-plugin=true" in said
 
 
 async def test_a_pod_that_the_webhook_missed_is_told_how_it_gets_its_devices(home: live.Cluster) -> None:
@@ -97,7 +97,9 @@ async def test_a_pod_that_the_webhook_missed_is_told_how_it_gets_its_devices(hom
 
 
 @pytest.mark.parametrize("gated", [False, True])
-async def test_a_pod_of_a_device_plugin_is_left_alone(home: live.Cluster, gated: bool) -> None:
+async def test_a_pod_is_left_alone_where_a_class_and_a_plugin_offer_the_same_gpus(
+    home: live.Cluster, gated: bool
+) -> None:
     node = sorted(item["metadata"]["name"] for item in (await home.api.list(paths.of("v1", "nodes")))[0])[0]
     room = {"nvidia.com/gpu": "8"}
     patch = {"status": {"allocatable": room, "capacity": room}}

@@ -1,5 +1,5 @@
 {{- if and (include "muster.schedules" .) (eq .Values.gate "webhook") }}
-# Pods that claim our devices in managed namespaces come into being with the gate muster.dev/placement.
+# Pods that ask for GPUs in managed namespaces, by an extended resource or by claims, are created with the gate muster.dev/placement.
 #
 #   kubectl label namespace ml muster.dev/managed=true
 #
@@ -25,7 +25,7 @@ webhooks:
     {{- end }}
   admissionReviewVersions: [v1]
   sideEffects: None
-  # A pod that comes ungated waits for the device taint and is adopted; it had better not wait for a webhook that is down.
+  # A webhook that is down must not stop pods from being created. docs/install.md says what becomes of those without the gate.
   failurePolicy: Ignore
   timeoutSeconds: 2
   # Others may add claims to the pod after us. The API server then asks again, but only whom it has asked before: so there

@@ -58,12 +58,14 @@ export function node(answer) {
       device.memoryUsedMib === null ? "not known" : `${Math.round(device.memoryUsedMib / 1024)} GiB`,
       links(device.gangs),
     ]),
+    ...(answer.kubeletChooses ? [element("p", { class: "quiet" }, "A device plugin serves this node. The rows only count its GPUs: the kubelet chooses which one a pod gets.")] : []),
     element("h3", {}, answer.linksAre === "assumed" ? "NVLink (assumed from the machine model)" : "NVLink"),
     isLinked ? matrix(answer) : element("p", { class: "quiet" }, answer.linksAre === "unknown" ? "The links between these devices are unknown." : "No NVLinks between these GPUs."),
   ];
 }
 
 function matrix(answer) {
+  if (answer.kubeletChooses) return [element("p", {}, `Up to ${Math.round(Math.max(...answer.links.map((link) => link.gbps)))} GB/s in one direction between two GPUs.`)];
   const speeds = answer.devices.map(() => answer.devices.map(() => ""));
   for (const { a, b, gbps } of answer.links) speeds[a][b] = speeds[b][a] = `${Math.round(gbps)}`;
   const rows = answer.devices.map((device, at) => [device.name, ...speeds[at]]);

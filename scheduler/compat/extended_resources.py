@@ -1,8 +1,10 @@
-"""GPUs that a node has as an extended resource: a count and a product, and nothing about their wiring."""
+"""GPUs as an extended resource, as the releases read them; `scheduler.model.plugin_resources` does that today."""
 
 from collections.abc import Mapping
 
 from scheduler.model import devices, nodes
+from scheduler.objects import node_devices
+from scheduler.objects.nodes import Node
 
 GPU_RESOURCE = "nvidia.com/gpu"
 PRODUCT_LABEL = "nvidia.com/gpu.product"
@@ -10,6 +12,8 @@ PRODUCT_LABEL = "nvidia.com/gpu.product"
 
 PARTS = "nvidia.com/mig-", "nvidia.com/gpu."
 """Before the names of partitions and of time slices, which NVIDIA's device plugin gives out as resources of their own."""
+
+EXTENDED = f"{GPU_RESOURCE}:"
 
 Labels = Mapping[str, str]
 
@@ -35,3 +39,9 @@ def machine(name: str, labels: Labels, count: int, prefix: str = "") -> nodes.No
     model = devices.GpuModel(prefix + str(labels.get(PRODUCT_LABEL, "unknown")), "Unknown", 0)
     gpus = tuple(devices.Gpu(index, model, f"{name}/{index}") for index in range(count))
     return nodes.NodeTopology(name, f"extended-{count}x{model.name}" if count else "cpu", gpus=gpus)
+
+
+def plugged(own: Node) -> node_devices.NodeDevices:
+    """Return a node whose GPUs, if it has any, are an extended resource."""
+    count = dict(own.extended).get(GPU_RESOURCE, 0)
+    return node_devices.NodeDevices(machine(own.name, dict(own.labels), count, EXTENDED))
