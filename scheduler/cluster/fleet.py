@@ -15,7 +15,7 @@ import structlog
 from scheduler.claims import device_catalog
 from scheduler.claims.selectors import cel, cel_device
 from scheduler.cluster import node_domains, ownership_rules, plugin_nodes
-from scheduler.model import claims, fabrics, levels, names, node_admission, requests
+from scheduler.model import claims, fabrics, levels, names, node_admission, other_owners, requests
 from scheduler.model.devices import whole_name
 from scheduler.model.machine_models.catalog import assume
 from scheduler.model.nodes import NodeTopology
@@ -411,7 +411,7 @@ class Fleet:
             self.in_use[key] += step
             if not self.in_use[key]:
                 del self.in_use[key]
-        freed = {node for node, driver in gpus if node in self._gaps and (node, driver) not in self.in_use}
+        freed = {node for node, driver in gpus if (node, driver) not in self.in_use and self._has_rival(node, driver)}
         self.dirty |= freed  # another driver may serve them now
         beside_plugin = [node for node, _ in gpus if node in self._nodes and plugin_nodes.advertised(self._nodes[node])]
         self.dirty.update(beside_plugin)
@@ -420,6 +420,11 @@ class Fleet:
         return bool(passed or beside_plugin or freed) or any(
             node in self._machines and self._machines[node].driver not in ("", driver) for node, driver in gpus
         )
+
+    def _has_rival(self, node: str, driver: str) -> bool:
+        """Return whether another planned driver has a slice for a node."""
+        parts = self._parts.get(node, {}).values()
+        return any(part.driver != driver and part.driver in self.options.drivers for part in parts)
 
     def note_gpu(self, claim: str, row: claims.Allocation, uuid: str) -> None:
         """Take which GPU a device was when a claim got it, unless its node is known to call it so still."""
@@ -713,17 +718,25 @@ class Fleet:
         grouped = {driver: [part for part in parts if part.driver == driver] for driver in self.options.drivers}
         grouped = {driver: own for driver, own in grouped.items() if own}
         first = {driver: own for driver, own in grouped.items() if driver in vendors.WITH_OWN_READER}
-        if first or not grouped or self._has_other_source(name):
+        if len(first) == len(grouped) or nvidia_reader.DRIVER in first or self._has_other_source(name):
             return first
-        driver = vendors.serving({driver: vendor_slices.count_whole(own) for driver, own in grouped.items()})
-        return {driver: list(map(vendor_slices.whole, grouped[driver]))} if driver else {}
+        counts = {driver: vendor_slices.count_whole(own) for driver, own in grouped.items() if driver not in first}
+        driver = vendors.serving(counts)
+        # Muster's driver stands by beside another one for GPUs, so its slices there are left over.
+        if not driver or (first and not other_owners.is_other_gpu_driver(driver)):
+            return first
+        return {driver: list(map(vendor_slices.whole, grouped[driver]))}
 
     def _has_other_source(self, name: str) -> bool:
-        """Return whether a device plugin offers the GPUs of a node, or claims have those of a driver that is restarting."""
+        """Return whether a device plugin offers the GPUs of a node, or claims have those of a driver with its own reader.
+
+        Whoever has pods running there keeps the node.
+        """
         last = self._whole.get(name)
-        if last is not None and (name, last.driver) in self.in_use:  # whoever has pods running there keeps the node
+        if last is not None and (name, last.driver) in self.in_use:
             return last.driver in vendors.WITH_OWN_READER
-        return name in self._nodes and bool(plugin_nodes.advertised(self._nodes[name]))
+        claimed = any((name, driver) in self.in_use for driver in vendors.WITH_OWN_READER)
+        return claimed or (name in self._nodes and bool(plugin_nodes.advertised(self._nodes[name])))
 
     def _pool(self, node: nodes.Node, driver: str, parts: list[resource_slices.ResourceSlice]) -> NodeDevices:
         """Return what one driver published, as a machine of its shape; a shape seen before is not decoded again."""

@@ -64,7 +64,7 @@ def of(driver: str) -> Vendor:
 def serving(whole: Mapping[str, int]) -> str:
     """Return the driver whose devices are the GPUs of a node, by the whole devices of each there; "" for none.
 
-    A node has the GPUs of one source. This choice is made only where neither a driver `WITH_OWN_READER` nor a device plugin
+    A node has the GPUs of one source. This choice is made only where neither NVIDIA's driver nor a device plugin
     serves it, so that an integrated GPU hides no others.
 
     >>> serving({"gpu.intel.com": 1, "gaudi.intel.com": 8}), serving({"gpu.intel.com": 64})

@@ -177,6 +177,29 @@ async def test_each_vendor_serves_its_own_class_by_its_numa_attribute_and_an_int
         ]
 
 
+async def test_a_device_without_attributes_is_planned_also_beside_left_over_slices_of_musters_driver(tmp_path):
+    async with cluster(tmp_path, AMD, fleet="hgx-h100=2") as home:
+        await home.api.create(SLICES, vendor_slices.resource_slice(AMD, "sim-b00-r00-n01", [{"name": "gpu-0"}]))
+        await home.create(template("gpu", request("gpu", AMD)))
+        await home.start()
+        await home.create(*gang("two", 2, "gpu"))
+        await status(home, "two", "Rejected")
+        assert not await allocations(home)
+        await home.api.create(SLICES, vendor_slices.resource_slice(AMD, "sim-b00-r00-n00", [{"name": "gpu-0"}]))
+        await home.bound("two-0", "two-1")
+
+
+async def test_a_waiting_gang_is_ungated_when_its_class_turns_out_to_be_of_partitions(tmp_path):
+    async with cluster(tmp_path, AMD, fleet="hgx-h100=1") as home:
+        await home.create(template("gpu", request("gpu", AMD)))
+        await home.start()
+        await home.create(*gang("job", 2, "gpu"))
+        await asyncio.sleep(30)
+        assert all(pod["spec"].get("schedulingGates") for pod in (await home.pods()).values())
+        await add_node(home, "n", {AMD: vendor_slices.amd(8, "amdgpu-partition")})
+        await event(home, "GangNotPlanned")
+
+
 async def test_a_tpu_claim_gets_all_chips_of_a_node_or_says_why_not(tmp_path):
     async with cluster(tmp_path, TPU) as home:
         await add_node(home, "eight", {TPU: vendor_slices.tpu("eight", 8)})
