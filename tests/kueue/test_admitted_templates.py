@@ -7,14 +7,18 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import orjson
 import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.objects import pod_defaults
 from scheduler.service.replica import admission_plugins
-from tests.support import clocks, fake_kueue, live
+from scheduler.workloads.operators import leader_worker_sets
+from tests.explain import questions
+from tests.support import clocks, existing_workloads, fake_kueue, live
 from tests.support.fake_kueue import admit, job, placed, state, workload_path
-from tests.support.statuses import events_with_reason
+from tests.support.owner_objects import created, define_sets
+from tests.support.statuses import events_with_reason, status
 
 GPU = "nvidia.com/gpu"
 TOLERATION = {"key": GPU, "operator": "Exists", "effect": "NoSchedule"}
@@ -32,7 +36,7 @@ def spec(gpus: int) -> dict[str, Any]:
 
 @contextlib.asynccontextmanager
 async def cluster(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, setup: str, plugins: tuple[str, ...] = ()
+    folder: Path, monkeypatch: pytest.MonkeyPatch, setup: str, plugins: tuple[str, ...] = (), port: int = 0
 ) -> AsyncIterator[live.Cluster]:
     """Start Muster for a managed namespace, on an API server whose metrics name some admission plugins."""
     request = client.Client.open
@@ -51,8 +55,9 @@ async def cluster(
     fleet, claimed = SETUPS[setup]
     async with live.cluster(folder, fleet) as home:
         await fake_kueue.install(home)
+        await define_sets(home)
         await home.manage()
-        await home.start(extended_resources=claimed)
+        await home.start(extended_resources=claimed, port=port)
         yield home
 
 
@@ -89,6 +94,34 @@ async def test_the_taint_is_tolerated_where_the_api_server_adds_the_toleration(
         await ask(home, "ring", 1, 4)
         entry = await state(home, "ring", "Ready" if plugins else "Retry")
         assert (f"has taint {GPU}" in entry["message"]) is not bool(plugins)
+
+
+@every_setup
+@clocks.virtual
+async def test_a_leader_waits_until_its_worker_has_gpus_and_whatif_agrees(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setup: str
+) -> None:
+    asker = questions.Asker(questions.free_port())
+    async with cluster(tmp_path, monkeypatch, setup, port=asker.port) as home:
+        await existing_workloads.create(home, existing_workloads.pod("other", spec(8)))
+        await home.bound("other")
+        group = {"size": 2, "leaderTemplate": {"spec": spec(8)}, "workerTemplate": {"spec": spec(7)}}
+        late = {"leaderWorkerTemplate": group, "startupPolicy": "LeaderReady"}
+        manifest = {"apiVersion": leader_worker_sets.API, "kind": leader_worker_sets.KIND, "spec": late}
+        answer = await asker.ask("/explain/whatif", orjson.dumps(manifest | {"metadata": {"name": "first"}}))
+        assert not answer["gangs"][0]["fits"]
+        single = orjson.dumps(existing_workloads.pod("single", spec(3)))
+        assert (await asker.ask("/explain/capacity", single, replicas="9"))["gangs"][0]["now"] == 2
+
+        owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, late)
+        labels = dict.fromkeys((leader_worker_sets.GROUP_INDEX, leader_worker_sets.WORKER_INDEX), "0")
+        labels[leader_worker_sets.NAME] = "first"
+        leader = existing_workloads.pod("first-0", spec(8), labels=labels, ownerReferences=[owner])
+        await existing_workloads.create(home, leader)
+        await home.until(status(home, "lws-first-0", "GPU"))
+        assert (await home.pods())["first-0"]["spec"]["schedulingGates"]
+        await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=0)
+        await home.bound("first-0")
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
@@ -26,20 +27,27 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
     fixtures.require(real_nodes=False)
     with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
         made = sites.of(home, FLEET)
+        run_kueue(made, "")  # first: Muster looks for new CRDs only twice a minute
         made.start(("lws",), CLAIMED)
         home.kubectl("taint", "nodes", "--all", f"{queues.GPU}=present:NoSchedule")
         yield made
         print(audit.replayed(made.audit))
 
 
+@functools.lru_cache(maxsize=1)
+def run_kueue(site: sites.Site, device_class: str) -> None:
+    """Start Kueue, unless it runs with this configuration."""
+    queues.start_kueue(site, device_class, FRAMEWORKS)
+
+
 @pytest.fixture
 def unchanged_kueue(site: sites.Site) -> None:
-    queues.start_kueue(site, "", FRAMEWORKS)
+    run_kueue(site, "")
 
 
 @pytest.fixture
 def configured_kueue(site: sites.Site) -> None:
-    queues.start_kueue(site, CLASS, FRAMEWORKS)
+    run_kueue(site, CLASS)
 
 
 @pytest.fixture
@@ -114,3 +122,17 @@ async def test_all_kinds_share_one_quota_and_keep_their_topology(configured_kueu
     await team.until(all_counted)
     await team.apply(queued("v1", "Pod", "beyond", template(1)["spec"]))
     await status_of(team, "beyond", f"insufficient unused quota for {queues.GPU}")
+
+
+async def test_a_job_that_missed_the_webhook_starts_without_any_other_pod(team: teams.Team) -> None:
+    missed = job("missed", 2, 8) | {"metadata": {"name": "missed"}}
+    team.site.stop_muster()
+    try:
+        await team.apply(missed)
+        first = await team.until(team.pods)
+        assert not first[0]["spec"].get("resourceClaims")
+    finally:
+        team.site.start_muster(CLAIMED)
+    await team.event_note("Job/missed", "PodsReplaced", "webhook")
+    await team.bound(2, 2 * teams.WAIT_S)
+    assert sorted(map(len, (await team.devices()).values())) == [8, 8]
