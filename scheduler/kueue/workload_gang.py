@@ -4,7 +4,7 @@ import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from scheduler.cluster import fleet, mirrored_objects, webhook_lookup, world
+from scheduler.cluster import fleet, mirrored_objects, ownership, webhook_lookup, world
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.kueue import admission_check, annotated_sets, plain_pods, unannotated_pods
@@ -304,6 +304,9 @@ def _has_devices(
 ) -> bool:
     """Return whether the pods of a set will be, and ask for devices; kube-scheduler places drivers and launchers."""
     pod = replace(podset.template, namespace=asked.namespace)
+    ungated = not ownership.is_given(pod, view.known) or pod.scheduler in ownership.OTHER_SCHEDULERS
+    if ungated and pod.plugin_devices and not pod.claims:
+        return False  # it would not get the nodes that are reserved for it
     return bool(podset.count) and roles.has_devices(view.wanted(pod, compiled))
 
 

@@ -80,6 +80,17 @@ async def test_the_check_reserves_gpus_for_the_resource(
         assert "GPU" in (await state(home, "second", "Retry"))["message"]
 
 
+@clocks.virtual
+async def test_nothing_is_reserved_on_a_device_plugin_for_pods_that_get_no_gate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(tmp_path, monkeypatch, "device plugin") as home:
+        await home.api.patch("/api/v1/namespaces/default", {"metadata": {"labels": None}}, client.MERGE)
+        await asyncio.sleep(1)
+        await ask(home, "ring", 3, 8)
+        assert "no devices that Muster plans" in (await state(home, "ring", "Ready"))["message"]
+
+
 @every_setup
 @pytest.mark.parametrize("plugins", [(), (admission_plugins.PLUGIN,)], ids=["without", "with"])
 @clocks.virtual
