@@ -62,7 +62,7 @@ async def cluster(
 
 
 async def ask(home: live.Cluster, name: str, pods: int, gpus: int) -> None:
-    await job(home, name, pods, resourceClaims=[], **spec(gpus))
+    await job(home, name, pods, resourceClaims=[], schedulingGates=[], **spec(gpus))
     await admit(home, name, pods)
 
 
