@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.model import names
-from tests.support import live, towns
+from tests.support import live, towns, truths
 from tests.testbed.fleet import presets
 
 Step = tuple[Any, ...]
@@ -201,6 +201,11 @@ def _meddle(town: towns.Town, step: Step) -> None:
         case "close", str(gang):
             for pod in town.pods(gang):
                 town.taint((pod["metadata"].get("annotations") or {}).get(names.PLANNED_NODE, ""), towns.CORDONED, True)
+        case "advertise", str(node), int(allocatable):
+            town.advertise(node, allocatable)
+        case "foreign", str(name), str(node), int(gpus):
+            if len(truths.free(town).get(node, ())) >= gpus:
+                town.bind_foreign(name, node, gpus)
         case "rejoin", str(node):
             town.remove(node)
             town.bring_back(node)

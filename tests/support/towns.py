@@ -24,6 +24,7 @@ CLAIMS = "resourceclaims.resource.k8s.io"
 TEMPLATES = "resourceclaimtemplates.resource.k8s.io"
 GROUPS = "podgroups.scheduling.k8s.io"
 RECORDS = "gangplacements.muster.dev"
+GPU = "nvidia.com/gpu"
 SLOW = "test/slow"
 UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}
 CORDONED = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
@@ -310,7 +311,19 @@ class Town:
             )
             return
 
+    def advertise(self, node: str, allocatable: int, capacity: int = 8, resource: str = GPU) -> None:
+        """Have the kubelet of a node report the devices of a plugin."""
+        status = {"allocatable": {resource: str(allocatable)}, "capacity": {resource: str(capacity)}}
+        self.patch("nodes", node, {"status": status}, "status")
+
     # Everybody else.
+
+    def bind_foreign(self, name: str, node: str, gpus: int, resource: str = GPU) -> None:
+        """Create a pod without the gate that another scheduler has bound to the node of a device plugin."""
+        pod = live.on_plugin(live.pod(name, gated=False), gpus, resource)
+        pod["metadata"]["labels"] = {"gang": name}
+        pod["spec"]["nodeName"] = node
+        self.create("pods", pod)
 
     async def work(self) -> None:
         """Play kubelets and controllers until cancelled."""

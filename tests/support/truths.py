@@ -8,6 +8,7 @@ from typing import Any
 
 from scheduler.model import names
 from tests.support import towns
+from tests.testbed.embedded import controllers
 
 CLAIMS, RECORDS = towns.CLAIMS, towns.RECORDS
 SLICES = "resourceslices.resource.k8s.io"
@@ -39,12 +40,17 @@ def gated(pod: towns.Item) -> bool:
 
 
 def given(town: towns.Town) -> dict[str, list[str]]:
-    """Return the devices of each allocated claim by the name of its pod."""
+    """Return the devices of each allocated claim by the name of its pod; those of a device plugin get made-up names."""
     devices: dict[str, list[str]] = defaultdict(list)
     for claim in town.of(CLAIMS):
         allocation = (claim.get("status") or {}).get("allocation")
         for row in allocation["devices"]["results"] if allocation else ():
             devices[claim["metadata"]["ownerReferences"][0]["name"]].append(f"{row['pool']}/{row['device']}")
+    for pod in town.pods():
+        node = pod["spec"].get("nodeName") or (alive(pod) and not gated(pod) and controllers.pinned(pod))
+        count = controllers.accelerators(pod)[towns.GPU] if node and pod["status"].get("phase") not in towns.DONE else 0
+        for number in range(count):
+            devices[pod["metadata"]["name"]].append(f"{node}/{pod['metadata']['name']}-{number}")
     return devices
 
 
@@ -153,6 +159,9 @@ def free(town: towns.Town) -> dict[str, list[str]]:
         and any(each["type"] == "Ready" and each["status"] == "True" for each in node["status"].get("conditions") or [])
     }
     rooms: dict[str, list[str]] = {node: [] for node in open_nodes}
+    for node in open_nodes:
+        allocatable = int((town.node(node) or {})["status"]["allocatable"].get(towns.GPU, 0))
+        rooms[node] += [towns.GPU] * (allocatable - sum(device.startswith(f"{node}/") for device in taken))
     for item in town.of(SLICES):
         node = item["spec"].get("nodeName", "")
         for device in item["spec"].get("devices") or []:

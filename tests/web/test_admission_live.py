@@ -201,6 +201,14 @@ async def test_the_webhook_costs_little(hooked: Hooked, record_property: Any) ->
     assert median["with"] - median["without"] < LATENCY_S
 
 
+PLUGIN_PODS = (
+    ("containers", "nvidia.com/gpu", "8", True),
+    ("initContainers", "nvidia.com/mig-1g.10gb", "1", True),
+    ("containers", "nvidia.com/gpu", "0", False),
+    ("containers", "vpc.amazonaws.com/efa", "4", False),
+)
+
+
 async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
     if here.minor < 36:
         pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")
@@ -220,6 +228,12 @@ async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
         assert made["metadata"]["labels"] == {"app": "x", names.TENANT: "red"}
         plain = await here.api.create(here.path("pods"), pod("plain", ""))
         assert "schedulingGates" not in plain["spec"]
+        for number, (field, resource, amount, gated) in enumerate(PLUGIN_PODS):
+            asking = pod(f"plugin-{number}", "")
+            container = {"name": "asks", "image": "none", "resources": {"limits": {resource: amount}}}
+            asking["spec"].setdefault(field, []).append(container)
+            made = await here.api.create(here.path("pods"), asking, dryRun="All")
+            assert ("schedulingGates" in made["spec"]) is gated, (field, resource, amount)
         other_nodes = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": ["broken"]}]}
         for number, terms in enumerate([[], [reviews.ONE_ZONE, other_nodes]]):
             wish = {former_places.REQUIRED: {"nodeSelectorTerms": terms}} if terms else {}

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Callable
 
-from tests.support import live, towns, truths
+from tests.support import towns, truths
 from tests.testbed.embedded import controllers
 
-GPU = "nvidia.com/gpu"
+GPU = towns.GPU
 
 
 def fleet(nodes: int) -> str:
@@ -15,19 +15,6 @@ def fleet(nodes: int) -> str:
 
 def gang(name: str, kind: str, size: int, gpus: int = 8, resource: str = GPU, **more) -> towns.Gang:
     return towns.Gang(name, kind, size, gpus, resource=resource, **more)
-
-
-def foreign(town: towns.Town, name: str, node: str, gpus: int, resource: str = GPU) -> None:
-    """Create a pod without the gate that another scheduler has bound."""
-    pod = live.on_plugin(live.pod(name, gated=False), gpus, resource)
-    pod["metadata"]["labels"] = {"gang": name}
-    pod["spec"]["nodeName"] = node
-    town.create("pods", pod)
-
-
-def advertise(town: towns.Town, node: str, allocatable: int, capacity: int = 8, resource: str = GPU) -> None:
-    status = {"allocatable": {resource: str(allocatable)}, "capacity": {resource: str(capacity)}}
-    town.patch("nodes", node, {"status": status}, "status")
 
 
 def used(town: towns.Town, resource: str = GPU) -> Counter[str]:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.model import names
-from tests.scenarios.device_plugin.plugin_towns import GPU, advertise, all_gated, fleet, foreign, gang, used
+from tests.scenarios.device_plugin.plugin_towns import GPU, all_gated, fleet, gang, used
 from tests.support import scenarios, towns, truths
 from tests.support.scenarios import count_running, machine, message, nodes, nodes_of
 
@@ -34,7 +34,7 @@ def test_a_gang_stays_in_one_rack_beside_pods_of_others(tmp_path, monkeypatch):
     async def play(town):
         await scenarios.in_racks_of_two(town)
         every = nodes(town)
-        foreign(town, "theirs", every[0], 1)
+        town.bind_foreign("theirs", every[0], 1)
         await asyncio.sleep(5)
         town.submit(gang("near", "job", 2, level="rack"))
         town.submit(gang("rest", "bare", 1, 7, node=every[0]))
@@ -81,11 +81,11 @@ def test_a_preemptor_stays_gated_until_its_victims_are_gone(tmp_path, monkeypatc
 def test_nobody_is_preempted_for_gpus_that_are_unhealthy_or_of_others(tmp_path, monkeypatch):
     async def play(town):
         first, second = nodes(town)
-        foreign(town, "theirs", second, 8)
+        town.bind_foreign("theirs", second, 8)
         town.submit(gang("low", "job", 1))
         await asyncio.sleep(5)
         before = truths.seen(town)
-        advertise(town, first, 7)
+        town.advertise(first, 7)
         await asyncio.sleep(5)
         town.submit(gang("vip", "job", 1, priority=1000))
         await asyncio.sleep(60)
@@ -119,7 +119,7 @@ def test_fewer_allocatable_gpus_evict_nobody_and_are_not_given_out(
             town.submit(gang(name, "job", 2, 2))
             await asyncio.sleep(5)
         before = truths.seen(town)
-        advertise(town, node, allocatable, capacity)
+        town.advertise(node, allocatable, capacity)
         if restarts:
             await town.restart()
         await asyncio.sleep(30)
@@ -128,7 +128,7 @@ def test_fewer_allocatable_gpus_evict_nobody_and_are_not_given_out(
         town.submit(gang("next", "job", 2, 2))
         await asyncio.sleep(30)
         assert all_gated(town, "next", 2) and "not allocatable by the device plugin" in message(town, "job-next")
-        advertise(town, node, 8)
+        town.advertise(node, 8)
         await asyncio.sleep(30)
         assert count_running(town, "next") == 2 and town.made["runs"] == 2
 
@@ -150,10 +150,10 @@ def test_other_accelerators_and_slices_are_planned_whole(tmp_path, monkeypatch, 
     async def play(town):
         for node in nodes(town):
             town.patch("nodes", node, {"metadata": {"labels": {"nvidia.com/gpu.product": None, **labels}}})
-            advertise(town, node, 0, 0)
-            advertise(town, node, count, count, resource)
+            town.advertise(node, 0, 0)
+            town.advertise(node, count, count, resource)
         await asyncio.sleep(5)
-        foreign(town, "theirs", nodes(town)[0], 1, resource)
+        town.bind_foreign("theirs", nodes(town)[0], 1, resource)
         town.submit(gang("low", "job", 3, count // 2, resource))
         await asyncio.sleep(5)
         town.submit(gang("waits", "job", 2, count // 2, resource))
@@ -170,7 +170,7 @@ def test_other_accelerators_and_slices_are_planned_whole(tmp_path, monkeypatch, 
 
 def test_a_launcher_waits_with_its_gang(tmp_path, monkeypatch):
     async def play(town):
-        foreign(town, "theirs", nodes(town)[0], 1)
+        town.bind_foreign("theirs", nodes(town)[0], 1)
         town.submit(gang("mpi", "owned", 2, driver=True))
         await asyncio.sleep(30)
         assert all_gated(town, "mpi", 3)
@@ -183,7 +183,7 @@ def test_a_launcher_waits_with_its_gang(tmp_path, monkeypatch):
 
 def test_pods_that_ran_before_the_namespace_was_managed_are_counted_and_never_touched(tmp_path, monkeypatch):
     async def play(town):
-        foreign(town, "earlier", nodes(town)[0], 8)
+        town.bind_foreign("earlier", nodes(town)[0], 8)
         await town.home.manage()
         await asyncio.sleep(5)
         before = town.pods("earlier")

@@ -7,13 +7,13 @@ import pytest
 from scheduler.lifecycle import patience
 from scheduler.writer import pod_writer
 from tests.scenarios.device_plugin import plugin_towns
-from tests.scenarios.device_plugin.plugin_towns import all_gated, before_binding, fleet, foreign, gang, used
+from tests.scenarios.device_plugin.plugin_towns import all_gated, before_binding, fleet, gang, used
 from tests.support import live, scenarios, towns, truths
 from tests.support.scenarios import count_running, last_event, nodes, nodes_of
 
 
 def outrun(town, number=1):
-    before_binding(town, number, lambda _, node: foreign(town, "thief", node, 1))
+    before_binding(town, number, lambda _, node: town.bind_foreign("thief", node, 1))
 
 
 def test_all_pods_are_deleted_at_once_where_the_gang_fits_no_more(tmp_path, monkeypatch):
@@ -54,7 +54,7 @@ def test_the_bound_pods_go_if_the_replacement_finds_no_node_after_all(tmp_path, 
         town._remade_at["train"] = asyncio.get_running_loop().time() + 10
         await asyncio.sleep(3)
         assert count_running(town, "train") == 1
-        foreign(town, "second-thief", spare, 1)
+        town.bind_foreign("second-thief", spare, 1)
         await asyncio.sleep(30)
         assert count_running(town, "train") == 0
 
@@ -143,7 +143,7 @@ def test_a_leader_dies_between_the_record_and_the_last_gate(tmp_path, monkeypatc
             await town.home.stop()
         assert count_running(town, "train") == ungated
         if taken:
-            foreign(town, "thief", next(node for node in nodes(town) if not used(town)[node]), 1)
+            town.bind_foreign("thief", next(node for node in nodes(town) if not used(town)[node]), 1)
         await town.home.start(**town.settings)
         await asyncio.sleep(60)
         assert all_gated(town, "train", 2) if taken else count_running(town, "train") == 2

@@ -1,0 +1,57 @@
+"""Random days on device plugins, against counts that are made without the product.
+
+`truths` checks that gangs start whole and that none waits in vain. kube-scheduler's mock counts what is bound to each node: it
+must never lack GPUs for a pod that Muster has ungated, unless the node has lost some.
+"""
+
+import os
+import random
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+
+from tests.support import days, steps, towns
+from tests.testbed.embedded import controllers
+
+SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "1 2 5").split()]
+
+
+def on_plugin(seed: int) -> days.Day:
+    """Return the day of a seed with the faults of a device plugin in the place of a driver's, and pods of others."""
+    day, dice = days.of(seed), random.Random(seed)
+    nodes = steps.nodes(day.fleet)
+
+    def translated(number: int, step: steps.Step) -> Iterator[steps.Step]:
+        match step:
+            case "submit", gang:
+                if dice.random() < 0.3:
+                    yield from (("foreign", f"other-{number}", dice.choice(nodes), dice.choice([1, 4])), ("pause", 1))
+                yield "submit", replace(gang, resource=towns.GPU)
+            case "withdraw", node:
+                yield "advertise", node, 0
+            case "broken", node, broken:
+                yield "advertise", node, 8 - broken
+            case "return", node:
+                yield from (step, ("advertise", node, 8))
+            case _:
+                yield step
+
+    made = [new for number, step in enumerate(day.steps) for new in translated(number, step)]
+    return replace(day, fleet=f"{day.fleet}@device-plugin", steps=made)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_random_day(seed, monkeypatch):
+    lacking, overbooked = controllers.Controllers._lacking, []
+
+    def counted(self, pod, node):
+        resource = lacking(self, pod, node)
+        if resource and self.store.get("nodes", "", node)["status"]["allocatable"][resource] == "8":
+            overbooked.append(f"{pod['metadata']['name']} was ungated for {node}, which is full")
+        return resource
+
+    monkeypatch.setattr(controllers.Controllers, "_lacking", counted)
+    day = on_plugin(seed)
+    wrong = days.wrongs(day) + overbooked
+    assert not wrong, "\n".join([str(day), *wrong])
