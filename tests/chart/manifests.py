@@ -21,6 +21,8 @@ import yaml
 
 from dra_driver import config as driver_config
 from muster_gateway import config as gateway_config
+from scheduler.model import claims
+from scheduler.model.resource_slices import vendors
 from scheduler.service import config as scheduler_config
 from scheduler.workloads import operators
 
@@ -148,7 +150,8 @@ def schema() -> dict[str, Any]:
     properties["certificates"]["properties"]["source"] = {"enum": ["muster", "cert-manager", "secret"]}
     properties["extendedResources"] = {"type": "object", "additionalProperties": {"type": "string"}}
     nodes = {"type": "array", "items": {"type": "string", "pattern": "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"}}
-    properties["ownedNodes"] = _object({"gpu.nvidia.com": {"anyOf": [nodes, {"const": "all"}]}})
+    others = [driver for driver in vendors.PLANNED if driver != claims.DRIVER]
+    properties["ownedNodes"] = _object({driver: {"anyOf": [nodes, {"const": "all"}]} for driver in others})
     # Of charts that have this one as a dependency: their values for all, and the usual condition for a dependency.
     properties |= {"global": {"type": "object"}, "enabled": {"type": "boolean"}}
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "Values of Muster's chart", **shape}
