@@ -1,0 +1,113 @@
+"""Gangs on simulated nodes of a device plugin, with the real kube-scheduler, Job controller and Kueue, and no DeviceClass."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+
+from scheduler.common.apiserver import paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.model import names
+from tests.live import audit, queues, sites, teams, work
+from tests.support import live
+from tests.testbed import clusters, fixtures
+from tests.testbed.controllers import kueue, manifests
+from tests.testbed.fleet import nodes, presets
+
+FLEET = presets.Fleet("plugin", ((presets.Rack("hgx-h100", 2), presets.Rack("hgx-h100", 2)),), presets.DEVICE_PLUGIN)
+
+
+@pytest.fixture(scope="module")
+def site(kubernetes_version: str) -> Iterator[sites.Site]:
+    fixtures.require(real_nodes=False)
+    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
+        made = sites.of(home, FLEET)
+        made.start((), "--preempt=execute")
+        home.kubectl("delete", "deviceclasses", "--all")
+        kueue.start(home, frameworks=("batch/job",), settings={"resources": {}})
+        yield made
+        print(audit.replayed(made.audit))
+
+
+def job(name: str, pods: int, notes: JsonDict | None = None, **metadata: object) -> JsonDict:
+    made = work.job(name, pods, notes=notes, **metadata)
+    template = live.on_plugin(made["spec"]["template"], 8)
+    del template["spec"]["containers"][0]["resources"]["claims"]
+    ignore = {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}
+    made["spec"] |= {"podFailurePolicy": {"rules": [ignore]}, "backoffLimitPerIndex": 6}
+    return made
+
+
+async def take_a_gpu(team: teams.Team, node: str) -> None:
+    """Bind a pod past Muster."""
+    pod = live.on_plugin(live.pod("other", gated=False), 1)
+    pod["spec"] |= {"nodeName": node, "terminationGracePeriodSeconds": 1}
+    await team.create([pod])
+
+
+async def states(team: teams.Team, name: str, wanted: list[str]) -> list[JsonDict]:
+    """Wait until the living pods of a Job are `gated`, `pinned` or `bound`."""
+
+    async def ask() -> list[JsonDict]:
+        own = [pod for pod in await team.pods() if teams.alive(pod) and pod["metadata"]["name"].startswith(name)]
+        specs = (pod["spec"] for pod in own)
+        seen = [
+            "bound" if spec.get("nodeName") else "gated" if spec.get("schedulingGates") else "pinned" for spec in specs
+        ]
+        return own if sorted(seen) == wanted else []
+
+    pods: list[JsonDict] = await team.until(ask)
+    return pods
+
+
+async def test_the_first_gang_keeps_its_resource_and_gets_no_claim(team: teams.Team) -> None:
+    await team.apply(*sites.manifest("examples/first-gang-device-plugin.yaml"))
+    pods = await states(team, "first-gang", ["bound"] * 2)
+    planned = (await team.phase("job-first-gang", "Running"))["spec"]["plan"]["pods"]
+    assert {pod["name"]: pod["node"] for pod in planned} == {
+        pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in pods
+    }
+    assert all(pod["spec"]["containers"][0]["resources"]["limits"] == {queues.GPU: "1"} for pod in pods)
+    assert not await team.list(paths.RESOURCE, "resourceclaims")
+
+
+async def test_no_half_gang_stays_when_another_pod_is_bound_first(team: teams.Team) -> None:
+    await asyncio.to_thread(team.site.home.parts.stop, "kube-scheduler")
+    try:
+        await team.apply(job("train", 4))
+        await states(team, "train", ["pinned"] * 4)
+        await take_a_gpu(team, next(FLEET.members()).name)
+    finally:
+        await asyncio.to_thread(team.site.schedule)
+    note = await team.event_note("Job/train", "GangNotBound")
+    assert f"first ({team.name}/other)" in note and "all 4 pods are deleted" in note
+    await states(team, "train", ["gated"] * 4)
+    await team.delete("v1", "pods", "other")
+    await states(team, "train", ["bound"] * 4)
+
+
+async def test_kueue_chooses_the_rack_and_keeps_its_quota_without_an_admission_check(team: teams.Team) -> None:
+    levels = [{"nodeLabel": label} for label in (work.BLOCK, work.RACK, "kubernetes.io/hostname")]
+    topology = {
+        "apiVersion": kueue.VERSION,
+        "kind": "Topology",
+        "metadata": {"name": team.name},
+        "spec": {"levels": levels},
+    }
+    flavor = kueue.flavor(team.name) | {
+        "spec": {"nodeLabels": {nodes.FLEET_LABEL: FLEET.name}, "topologyName": team.name}
+    }
+    queue = kueue.cluster_queue_of(team.name, {"cpu": 1000, "memory": "1Ti", queues.GPU: 16})
+    await manifests.apply(team.api, [topology, flavor, queue, kueue.local_queue(team.name, queues.QUEUE, team.name)])
+    await team.apply(job("first", 2, queues.IN_ONE_RACK, labels=queues.QUEUED))
+    pods = await states(team, "first", ["bound"] * 2)
+    for pod in pods:
+        assert pod["spec"]["nodeSelector"]["kubernetes.io/hostname"] == pod["spec"]["nodeName"]
+        assert names.PLANNED_RANK in pod["metadata"]["annotations"]
+    assert len(await team.racks(pods)) == 1 and await team.until(lambda: queues.used_gpus(team)) == 16
+    [second] = await team.apply(job("second", 2, queues.IN_ONE_RACK, labels=queues.QUEUED))
+    assert second["spec"]["suspend"]
+    await team.delete(work.BATCH, "jobs", "first")
+    await states(team, "second", ["bound"] * 2)
