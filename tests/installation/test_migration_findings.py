@@ -38,6 +38,14 @@ async def test_a_driver_that_stands_by_everywhere_is_fine_and_the_first_step_is_
     ]
 
 
+async def test_device_plugins_without_the_driver_are_no_fault(api):
+    await clusters_in_use.node(api, "a", allocatable=PLUGIN)
+    assert [(each.verdict, each.observation) for each in await said(api, "driver", "nodes", "ownership", "policy")] == [
+        ("ok", "runs on no node; Muster plans the GPUs that device plugins offer on 1 node"),
+        ("ok", "on a: a device plugin offers nvidia.com/gpu"),
+    ]
+
+
 @pytest.mark.parametrize(("after_s", "verdict"), [(10, "warn"), (600, "fail")])
 async def test_a_driver_that_publishes_nothing_without_a_reason_is_broken(api, after_s, verdict):
     await clusters_in_use.node(api, "a")
