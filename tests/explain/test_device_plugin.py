@@ -20,7 +20,12 @@ async def test_top_what_if_capacity_console_metrics_and_log(tmp_path: Path) -> N
 
         async def counted() -> bool:
             devices = (await asker.ask("/explain/top"))["devices"]
-            return {name: count for name, count in devices.items() if count} == {"gpus": 24, "free": 11, "whole": 12, "failed": 1}
+            return {name: count for name, count in devices.items() if count} == {
+                "gpus": 24,
+                "free": 11,
+                "whole": 12,
+                "failed": 1,
+            }
 
         await home.until(counted)
         gang = await asker.ask("/explain/gangs/default/gang/train")
