@@ -22,7 +22,7 @@ def whole(part: ResourceSlice) -> ResourceSlice:
 def rest(part: ResourceSlice) -> ResourceSlice | None:
     """Return a slice without its whole devices, None if it has no others."""
     *_, content = _split(part.driver, part.content)
-    return content and replace(part, content=content)
+    return replace(part, content=content) if content else None
 
 
 def count_whole(parts: Sequence[ResourceSlice]) -> int:
