@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, Literal, TypeVar, get_args, get_origin
 
@@ -16,8 +16,16 @@ MAX_FILE = 1024 * 1024
 Model = TypeVar("Model", bound=pydantic.BaseModel)
 
 
-def options(model: type[pydantic.BaseModel], command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command an option for each field of a model, and ``--config`` for a file with defaults."""
+def options(
+    model: type[pydantic.BaseModel], command: Callable[..., Any], files: Collection[str] = ()
+) -> Callable[..., Any]:
+    """Give a command an option for each field of a model, and ``--config`` for a file with defaults.
+
+    Parameters
+    ----------
+    files : collection of str
+        Fields that name files. In the settings file their paths count from its folder, or else from the working directory.
+    """
     for name, field in reversed(model.model_fields.items()):
         choices = get_args(field.annotation) if get_origin(field.annotation) is Literal else ()
         command = click.option(
@@ -34,7 +42,7 @@ def options(model: type[pydantic.BaseModel], command: Callable[..., Any]) -> Cal
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
         is_eager=True,
         expose_value=False,
-        callback=lambda context, _, path: _take_defaults(model, context, path),
+        callback=lambda context, _, path: _take_defaults(model, context, path, files),
         envvar="MUSTER_CONFIG",
         help="YAML file of settings; options and variables win.",
     )(command)
@@ -58,7 +66,9 @@ def _sentence(problem: Any) -> str:
     return f"{option}{problem['msg']}"
 
 
-def _take_defaults(model: type[pydantic.BaseModel], context: click.Context, path: Path | None) -> None:
+def _take_defaults(
+    model: type[pydantic.BaseModel], context: click.Context, path: Path | None, files: Collection[str]
+) -> None:
     """Take defaults from a YAML file."""
     if path is None:
         return
@@ -73,4 +83,6 @@ def _take_defaults(model: type[pydantic.BaseModel], context: click.Context, path
     unknown = sorted(str(name) for name in values if name not in model.model_fields)
     if unknown:
         raise click.BadParameter(f"{path}: unknown settings {', '.join(unknown)}")
+    beside = {name: path.parent / str(values[name]) for name in files if values.get(name)}
+    values |= {name: str(file) for name, file in beside.items() if file.is_file()}
     context.default_map = {**(context.default_map or {}), **values}

@@ -9,6 +9,7 @@ Google Cloud and OCI.
 """
 
 import functools
+import math
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
@@ -93,29 +94,51 @@ def gpu_resource(labels: Labels, counts: Mapping[str, int]) -> str:
 
 
 def physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
-    """Return how many whole accelerators a node has, also where it advertises them as time slices.
+    """Return how many whole accelerators a node has, also where it advertises them as time slices or MIG partitions.
 
     >>> physical_gpus({"nvidia.com/gpu.count": "8", "nvidia.com/gpu.replicas": "4"}, {"nvidia.com/gpu": 32})
     8
+    >>> physical_gpus({"nvidia.com/gpu.count": "14", NVIDIA_PRODUCT: "A100-SXM4-40GB-MIG-1g.5gb"}, {"nvidia.com/gpu": 14})
+    2
     """
+    plain, shared = counts.get(NVIDIA_GPU, 0), counts.get(NVIDIA_GPU + SHARED, 0)
+    parts = sum(count * part_of_gpu(name) for name, count in counts.items() if name.startswith(MIG))
+    if not (plain or shared or parts):
+        return next((counts[name] for name in WHOLE if counts.get(name, 0) > 0), 0)
     count = labels.get("nvidia.com/gpu.count", "")
-    in_slices = counts.get(NVIDIA_GPU + SHARED) or (counts.get(NVIDIA_GPU) and _is_time_sliced(labels, counts))
-    if in_slices and count.isdecimal():
-        return int(count)
-    return next((counts[name] for name in WHOLE if counts.get(name, 0) > 0), 0)
+    if count.isdecimal() and int(count) and not _partition(labels):  # else the label counts the partitions too
+        in_slices = shared or parts or _is_time_sliced(labels, counts)
+        return int(count) if in_slices else min(plain, int(count))
+    per_gpu = slices_per_gpu(labels)
+    return math.ceil(parts + Fraction(shared, per_gpu) + (plain if shared else Fraction(plain, per_gpu)))
+
+
+def slices_per_gpu(labels: Labels) -> int:
+    """Return how many units of ``nvidia.com/gpu`` or ``nvidia.com/gpu.shared`` make one GPU of a node."""
+    profile = _partition(labels)
+    return _replicas(labels) * (max(1, math.floor(1 / gpu_models.part_of_gpu(profile))) if profile else 1)
+
+
+def _partition(labels: Labels) -> str:
+    """Return the MIG profile that ``nvidia.com/gpu`` counts on a node; "" if it counts none."""
+    named = labels.get(NVIDIA_PRODUCT, "").partition("-MIG-")[2].removesuffix("-SHARED")
+    return named or labels.get("cloud.google.com/gke-gpu-partition-size", "")
+
+
+def _replicas(labels: Labels) -> int:
+    replicas = labels.get("nvidia.com/gpu.replicas") or labels.get(
+        "cloud.google.com/gke-max-shared-clients-per-gpu", ""
+    )
+    return max(1, int(replicas)) if replicas.isdecimal() else 1
 
 
 def _is_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
     """Return whether ``nvidia.com/gpu`` counts time slices or MIG partitions."""
-    partitioned = "-MIG-" in labels.get(NVIDIA_PRODUCT, "") or "cloud.google.com/gke-gpu-partition-size" in labels
-    return partitioned or _is_time_sliced(labels, counts)
+    return bool(_partition(labels)) or _is_time_sliced(labels, counts)
 
 
 def _is_time_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
-    replicas = labels.get("nvidia.com/gpu.replicas") or labels.get(
-        "cloud.google.com/gke-max-shared-clients-per-gpu", ""
-    )
-    return replicas.isdecimal() and int(replicas) > 1 and not counts.get(NVIDIA_GPU + SHARED)
+    return _replicas(labels) > 1 and not counts.get(NVIDIA_GPU + SHARED)
 
 
 def product(labels: Labels) -> devices.GpuModel:

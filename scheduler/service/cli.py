@@ -21,7 +21,8 @@ STOPPING = (bad_input.BadInput, access.KubeconfigError, errors.ApiError, Timeout
 
 def settings(command: Callable[..., Any]) -> Callable[..., Any]:
     """Give a command an option for each setting."""
-    return options.options(config.Config, command)
+    files = ("policy", "quotas", "fabric", "kubeconfig", "tls_certificate", "tls_key", "client_ca")
+    return options.options(config.Config, command, files)
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})

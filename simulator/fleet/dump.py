@@ -1,11 +1,11 @@
 """Fleets from ``kubectl get nodes,resourceslices -o json`` or ``-o yaml``: the very nodes, labels and devices of a cluster."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities
+from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities, reasons
 from scheduler.model.resource_slices import fields
 from simulator.fleet import device_sources, fleet_documents
 from simulator.trace import content
@@ -62,8 +62,30 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
     made.graph.graph[NOTES] = (
         *(f"left out, as it is cordoned or not ready: {name}" for name in names),
         *devices.notes(),
+        *_slice_notes(nodes, by_name),
     )
     return made
+
+
+def _slice_notes(items: list[Item], by_name: Mapping[str, nodes.NodeTopology]) -> Iterator[str]:
+    """Say where nodes advertise something else than their whole GPUs, once for equal nodes."""
+    alike: dict[tuple[str, int], list[str]] = {}
+    for item in items:
+        machine, allocatable = by_name[item["metadata"]["name"]], (item.get("status") or {}).get("allocatable") or {}
+        offered = {
+            str(name): str(count) for name, count in allocatable.items() if _is_gpu(str(name)) and str(count) != "0"
+        }
+        if offered and offered not in ({name: str(len(machine.gpus))} for name in plugin_resources.WHOLE):
+            words = " and ".join(f"{count} {name}" for name, count in offered.items())
+            alike.setdefault((words, len(machine.gpus)), []).append(machine.name)
+    for (words, gpus), names in alike.items():
+        others = f" and {len(names) - 1} more" if len(names) > 1 else ""
+        counted = f"count as {reasons.counted(gpus, 'whole GPU')}" if gpus else "are left out: no label tells the GPUs"
+        yield f"{names[0]}{others}: {words} are slices or parts of devices, and {counted}"
+
+
+def _is_gpu(resource: str) -> bool:
+    return plugin_resources.is_accelerator(resource) or "gpu" in resource.rpartition("/")[2].lower()
 
 
 def _is_closed(item: Item) -> bool:

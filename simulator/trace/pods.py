@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from scheduler.model import gangs, nodes, requests
+from scheduler.model import gangs, nodes, plugin_resources, requests
 from simulator.trace import jobs
 
 
@@ -22,12 +22,15 @@ class PodSize:
         they never decide about nodes with eight GPUs.
     gpu_models : tuple of str
         On which a pod insists; none for any.
+    slices : tuple of (str, int)
+        Slices per GPU of the fleet's nodes, if some advertise slices: see `gpu_slices`.
     """
 
     gpus_per_node: int = 8
     cpu_milli: int = 11_000
     memory_mib: int = 90_000
     gpu_models: tuple[str, ...] = ()
+    slices: tuple[tuple[str, int], ...] = ()
 
     def request(self, gpus: int) -> requests.PodRequest:
         """Return the request of one pod with whole GPUs."""
@@ -71,10 +74,12 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
         return PodSize(gpus_per_pod or DEFAULT.gpus_per_node)
     reached = np.cumsum([len(machine.gpus) for machine in counted])
     fitting = counted[: int(np.searchsorted(reached, reached[-1] * MOST_GPUS_MILLI / 1000)) + 1]
+    slices = tuple((machine.name, plugin_resources.slices_per_gpu(dict(machine.labels))) for machine in counted)
     return PodSize(
         gpus_per_pod or len(fitting[-1].gpus),
         min(DEFAULT.cpu_milli, *(machine.cpu_milli // len(machine.gpus) for machine in fitting)),
         min(DEFAULT.memory_mib, *(machine.memory_mib // len(machine.gpus) for machine in fitting)),
+        slices=slices if any(count > 1 for _, count in slices) else (),
     )
 
 

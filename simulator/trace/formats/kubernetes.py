@@ -13,9 +13,9 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.model import gangs, names, quantities, requests
+from scheduler.model import gangs, names, plugin_resources, quantities, requests
 from scheduler.model.machine_models import gpu_products
-from simulator.trace import jobs, pods
+from simulator.trace import gpu_slices, jobs, pods
 from simulator.trace.formats import job_lists
 
 Item = Mapping[str, Any]
@@ -77,10 +77,11 @@ def read(file: str, items: list[Item], name: str, sha256: str, size: pods.PodSiz
         raise jobs.TraceError(f"no jobs or pods in the dump, only {kinds}", file=file, remedy=COMMAND)
     uids = {item.get("metadata", {}).get("uid") for item in read_items} - {None}
     try:
+        slices = gpu_slices.of_dump(items, size.slices)
         owners = [item for item in read_items if not _is_owned(item, uids)]
-        workloads = [each for kind in KINDS if kind != "Pod" for each in _of_kind(owners, kind)]
+        workloads = [each for kind in KINDS if kind != "Pod" for each in _of_kind(owners, kind, slices)]
         known = {name for item in owners if item["kind"] != "Pod" for name in _names(item)}
-        workloads += _of_pods([item for item in owners if item["kind"] == "Pod"], known)
+        workloads += _of_pods([item for item in owners if item["kind"] == "Pod"], known, slices)
     except (KeyError, TypeError, AttributeError, ValueError, OverflowError) as error:
         raise jobs.TraceError(f"an object has an unexpected form ({error!r})", file=file, remedy=COMMAND) from error
     now = max((moment for each in workloads for moment in (each.submit_s, each.start_s, each.end_s)), default=0.0)
@@ -96,6 +97,7 @@ def read(file: str, items: list[Item], name: str, sha256: str, size: pods.PodSiz
         )
         if count
     ]
+    notes += slices.notes()
     if not ran:
         raise jobs.TraceError("nothing in the dump ran on GPUs", file=file, remedy="; ".join(notes) or COMMAND)
     return _trace(name, ran, now, sha256, size, notes)
@@ -147,7 +149,7 @@ def shape(roles: tuple[gangs.Role, ...], size: pods.PodSize) -> jobs.JobShape:
     """Return the shape of a workload; pods that no machine of the fleet holds are cut."""
     named = {model for role in roles for model in role.request.gpu_models}
     machine = job_lists.machine_with(*named) if len(named) == 1 else ""
-    whole = all(role.request.gpus and not role.request.mig for role in roles)
+    whole = all(role.request.kind is requests.RequestKind.WHOLE for role in roles)
     if whole and max(role.request.gpus for role in roles) > size.gpus_per_node:
         cut = pods.training(sum(role.count * role.request.gpus for role in roles), size)
         return jobs.JobShape(cut.gang, cut.communication_milli, cut.message_bytes, machine)
@@ -170,16 +172,16 @@ def _names(item: Item) -> list[tuple[str, str]]:
     ]
 
 
-def _of_kind(items: Iterable[Item], kind: str) -> list[Workload]:
+def _of_kind(items: Iterable[Item], kind: str, slices: gpu_slices.Slices) -> list[Workload]:
     make = {"Job": _job, "JobSet": _job_set, "Workload": _kueue}[kind]
-    return [make(item) for item in items if item["kind"] == kind]
+    return [make(item, slices) for item in items if item["kind"] == kind]
 
 
-def _job(item: Item) -> Workload:
+def _job(item: Item, slices: gpu_slices.Slices) -> Workload:
     spec, status = item["spec"], item.get("status") or {}
     end = _time(status.get("completionTime")) or _condition(status, "Failed", "Complete")
     return _workload(
-        item, (role("worker", _at_once(spec), spec["template"]["spec"]),), _time(status.get("startTime")), end
+        item, (role("worker", _at_once(spec), spec["template"]["spec"], slices),), _time(status.get("startTime")), end
     )
 
 
@@ -193,13 +195,14 @@ def _or_one(number: Any) -> Any:
     return 1 if number is None else number
 
 
-def _job_set(item: Item) -> Workload:
+def _job_set(item: Item, slices: gpu_slices.Slices) -> Workload:
     status = item.get("status") or {}
     roles = tuple(
         role(
             str(job["name"]),
             int(_or_one(job.get("replicas"))) * _at_once(job["template"]["spec"]),
             job["template"]["spec"]["template"]["spec"],
+            slices,
         )
         for job in item["spec"]["replicatedJobs"]
     )
@@ -208,7 +211,7 @@ def _job_set(item: Item) -> Workload:
     return _workload(item, roles, 0.0 if waits else start, _condition(status, "Completed", "Failed"))
 
 
-def _kueue(item: Item) -> Workload:
+def _kueue(item: Item, slices: gpu_slices.Slices) -> Workload:
     spec, status = item.get("spec") or {}, item.get("status") or {}
     admission = status.get("admission") or {}
     admitted = {each.get("name"): each.get("count") for each in admission.get("podSetAssignments") or ()}
@@ -217,6 +220,7 @@ def _kueue(item: Item) -> Workload:
             str(each.get("name", f"set-{number}")),
             int(_or_one(each.get("count") if admitted.get(each.get("name")) is None else admitted[each.get("name")])),
             each["template"]["spec"],
+            slices,
         )
         for number, each in enumerate(spec.get("podSets") or ())
     )
@@ -225,7 +229,7 @@ def _kueue(item: Item) -> Workload:
     return _workload(item, roles, start, _condition(status, "Finished"), tenant)
 
 
-def _of_pods(items: list[Item], known: set[tuple[str, str]]) -> list[Workload]:
+def _of_pods(items: list[Item], known: set[tuple[str, str]], slices: gpu_slices.Slices) -> list[Workload]:
     """Group pods by the workload that their labels name; those of `known` workloads are left out."""
     groups: dict[tuple[str, str], list[Item]] = {}
     for item in items:
@@ -238,7 +242,7 @@ def _of_pods(items: list[Item], known: set[tuple[str, str]]) -> list[Workload]:
         if (space, group) in known:
             continue
         start, together = _together(members)
-        specs = [role("worker", 1, item["spec"]).request for item in together]
+        specs = [role("worker", 1, item["spec"], slices).request for item in together]
         roles = tuple(
             gangs.Role(f"worker-{number}", specs.count(pod), pod) for number, pod in enumerate(dict.fromkeys(specs))
         )
@@ -317,7 +321,7 @@ def _declared(part: Any) -> float:
     return max(own, *(_declared(part.get(key)) for key in ("spec", "template", "replicatedJobs", "podSets")))
 
 
-def role(name: str, count: int, spec: Item) -> gangs.Role:
+def role(name: str, count: int, spec: Item, slices: gpu_slices.Slices | None = None) -> gangs.Role:
     """Return pods by their specification: GPUs, partitions, CPU and memory."""
     asked = _asked(spec)
     partition = next((resource for resource in asked if resource.startswith(MIG)), "")
@@ -325,10 +329,10 @@ def role(name: str, count: int, spec: Item) -> gangs.Role:
         cpu_milli=int(1000 * asked.get("cpu", 0)),
         memory_mib=int(asked.get("memory", 0)) >> 20,
         gpus=int(asked.get(partition or GPU, 0)),
-        mig=partition.removeprefix(MIG),
+        mig=partition.removeprefix(MIG).removesuffix(plugin_resources.SHARED),
         gpu_models=tuple(sorted(_products(spec))),
     )
-    return gangs.Role(name, count, pod)
+    return gangs.Role(name, count, slices.request(pod, spec, int(asked.get(gpu_slices.SHARED, 0))) if slices else pod)
 
 
 def _asked(spec: Item) -> dict[str, float]:

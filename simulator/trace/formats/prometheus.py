@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from simulator.trace import jobs, pods, tables
+from simulator.trace import gpu_slices, jobs, pods, tables
 from simulator.trace.formats import job_lists
 
 POD_LABELS = ("exported_pod", "pod", "pod_name")
@@ -29,6 +29,12 @@ NAMES = (TIME, VALUE, *POD_LABELS, *NAMESPACE_LABELS)
 
 LABEL = re.compile(r'(\w+)="([^"]*)"')
 """Of the labels by which Grafana calls a series."""
+
+SLICES = re.compile(r"_mig_|_shared$")
+SLICE_NOTES = {
+    "share": gpu_slices.NOTES["share"],
+    "unknown": "slices of an unknown size count as whole GPUs; name a dump of the nodes as the fleet",
+}
 
 MAX_GAP_STEPS = 10
 """A longer pause between samples begins a new job."""
@@ -90,6 +96,7 @@ def read(file: str, result: dict[str, Any], name: str, sha256: str, size: pods.P
     if result["resultType"] != "matrix":
         raise jobs.TraceError(f"a result of type {result['resultType']}, not matrix", file=file, remedy=remedy)
     series = [each for each in result.get("result") or () if _counts_gpus(each.get("metric") or {})]
+    per_gpu = gpu_slices.Slices(dict(size.slices)).usual
     label = next((label for label in POD_LABELS if any((each.get("metric") or {}).get(label) for each in series)), "")
     groups: dict[tuple[str, str], dict[tuple[str, ...], np.ndarray]] = {}
     for each in series:
@@ -104,6 +111,7 @@ def read(file: str, result: dict[str, Any], name: str, sha256: str, size: pods.P
         values = np.array([[float(time), float(value)] for time, value in each.get("values") or ()]).reshape(-1, 2)
         if set(labels) & set(GPU_LABELS):
             values[:, 1] = 1  # a series of a GPU says how busy it is
+        values[:, 1] *= _gpus_per_unit(str(labels.get("resource", "")), per_gpu)
         values = values[np.isfinite(values[:, 1]) & (values[:, 1] > 0)]
         before = groups.setdefault(key, {}).get(own)
         groups[key][own] = values if before is None else np.concatenate([before, values])
@@ -115,11 +123,21 @@ def read(file: str, result: dict[str, Any], name: str, sha256: str, size: pods.P
         names=list(names),
         submit_s=np.array(begin, dtype=np.float64),
         duration_s=np.array(end) - np.array(begin),
-        gpus=np.array(gpus, dtype=np.int64),
+        gpus=np.array(gpus),
+        pod_gpus=np.array([each if each < 1 else 0 for each in gpus]),
         tenants=list(tenants),
     )
     trace = job_lists.trace(name, made, size, sha256, file)
-    return replace(trace, notes=(*trace.notes, NOTE))
+    resources = {str((each.get("metric") or {}).get("resource", "")) for each in series}
+    ways = {"share" if _gpus_per_unit(each, per_gpu) < 1 else "unknown" for each in resources if SLICES.search(each)}
+    return replace(trace, notes=(*trace.notes, *(SLICE_NOTES[way] for way in sorted(ways)), NOTE))
+
+
+def _gpus_per_unit(resource: str, per_gpu: int) -> float:
+    """Return the GPUs that one unit of a resource stands for, where a shared GPU has so many slices; 0 if unknown."""
+    partition = re.search(r"mig_(\d+g)_(\d+gb)", resource)
+    part = jobs.gpu_part(".".join(partition.groups())) if partition else 1.0
+    return part / per_gpu if per_gpu and resource.endswith("_shared") else part
 
 
 def _counts_gpus(labels: Mapping[str, str]) -> bool:
@@ -127,7 +145,7 @@ def _counts_gpus(labels: Mapping[str, str]) -> bool:
     return "gpu" in labels.get("resource", "gpu") or "mig" in labels["resource"]
 
 
-def _stays(key: tuple[str, str], parts: list[np.ndarray]) -> list[tuple[str, str, float, float, int]]:
+def _stays(key: tuple[str, str], parts: list[np.ndarray]) -> list[tuple[str, str, float, float, float]]:
     """Return the times in which a pod had GPUs, as rows of tenant, name, begin, end and GPUs.
 
     Parameters
@@ -149,6 +167,11 @@ def _stays(key: tuple[str, str], parts: list[np.ndarray]) -> list[tuple[str, str
     step = float(np.median(np.diff(times))) if len(times) > 1 else 60.0
     breaks = np.flatnonzero(np.diff(times) > MAX_GAP_STEPS * step) + 1
     return [
-        (*key, float(stay[0]), float(stay[-1]) + step, round(float(had.max())))
+        (*key, float(stay[0]), float(stay[-1]) + step, _rounded(float(had.max())))
         for stay, had in zip(np.split(times, breaks), np.split(gpus, breaks), strict=True)
     ]
+
+
+def _rounded(gpus: float) -> float:
+    """Return whole GPUs, or a share of one."""
+    return round(gpus, 3) if gpus < 1 else round(gpus)
