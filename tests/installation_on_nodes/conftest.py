@@ -77,8 +77,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 def readme() -> list[str]:
-    """Return the commands of the README from nothing to a look at the first gang."""
-    return manuals.commands("README.md", "Install it")
+    """Return the commands of the README from nothing to a look at the first gang on exact devices."""
+    return manuals.commands("README.md", "Exact devices with Muster's driver")
 
 
 @pytest.fixture(scope="package")

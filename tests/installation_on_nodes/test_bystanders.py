@@ -7,9 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shlex
-import shutil
-import sys
 from collections.abc import Iterator
 from concurrent import futures
 from dataclasses import dataclass, replace
@@ -19,10 +16,10 @@ import pytest
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.chart.releases import SPACE, helm
 from tests.hardware import machine
-from tests.installation_on_nodes import bystanders, gangs, hardware, history, manuals
+from tests.installation_on_nodes import bystanders, gangs, hardware, history, installations, manuals
 from tests.installation_on_nodes.bystanders import NVIDIA, NVIDIA_NODES, PLUGIN_NODE, SPACES, listed
 from tests.installation_on_nodes.conftest import TAGS, Site
-from tests.patience import patient
+from tests.installation_on_nodes.installations import CHART, TIMEOUT
 from tests.support import live
 from tests.testbed import build, clusters
 
@@ -34,8 +31,6 @@ pytestmark = [
 ]
 
 OURS, FREE_NODE = "gpu.muster.dev", "real-1"
-CHART = str(manuals.ROOT / "deploy/chart")
-TIMEOUT = "--timeout", f"{patient(200):.0f}s"
 ADOPT, DEPLOY_PLUGIN = "muster.dev/adopt-mig-instances", "nvidia.com/gpu.deploy.device-plugin"
 
 
@@ -128,17 +123,6 @@ def published(home: clusters.Cluster) -> set[str]:
     return {item["spec"]["nodeName"] for item in slices if item["spec"].get("devices")}
 
 
-def drivers(home: clusters.Cluster) -> dict[str, JsonDict]:
-    """Return the pods of Muster's driver on real nodes."""
-    pods = listed(home, "pods", "-n", SPACE, "-l", f"app.kubernetes.io/name={hardware.DRIVER}")
-    return {pod["spec"]["nodeName"]: pod for pod in pods if pod["spec"].get("nodeName") in home.nodes}
-
-
-def doctor(home: clusters.Cluster) -> str:
-    """Run `kubectl muster doctor`, which has to end with 0."""
-    return manuals.run(f"{shlex.quote(sys.executable)} -m scheduler.kubectl.cli doctor", home)
-
-
 def leader(home: clusters.Cluster) -> str:
     """Return the running pod that holds the scheduler's Lease, if one does."""
     fields = "--ignore-not-found", "-o", "jsonpath={.spec.holderIdentity}"
@@ -151,25 +135,6 @@ def scale(home: clusters.Cluster, replicas: int) -> None:
     home.kubectl("-n", SPACE, "scale", "deployment", "muster-scheduler", f"--replicas={replicas}")
 
 
-def remove_muster(home: clusters.Cluster) -> None:
-    """Leave nothing of Muster and its gangs, wherever the story has ended."""
-    home.kubectl("-n", gangs.TEAM, "delete", "jobs", "--all", "--wait=false")
-    if drivers(home):  # without them the pods can't end
-        gangs.until("the gangs are gone", lambda: not gangs.pods(home))
-    helm(home, "uninstall", "muster", "--ignore-not-found", "--no-hooks")
-    home.kubectl("-n", gangs.TEAM, "delete", "pods", "--all", "--force")
-    home.kubectl("delete", "--ignore-not-found", "--wait=false", "crd/gangplacements.muster.dev")
-    home.kubectl("delete", "--ignore-not-found", "--wait=false", "namespace", SPACE, gangs.TEAM)
-    gangs.until(
-        "the namespaces are gone", lambda: not home.kubectl("get", "--ignore-not-found", "namespace", SPACE, gangs.TEAM)
-    )
-    for name, node in home.nodes.items():
-        home.kubectl("delete", "resourceslices", f"--field-selector=spec.nodeName={name}")
-        shutil.rmtree(node.root / "plugins" / OURS, ignore_errors=True)
-    home.kubectl("label", "node", PLUGIN_NODE, f"{DEPLOY_PLUGIN}-")
-    home.kubectl("annotate", "node", PLUGIN_NODE, f"{ADOPT}-")
-
-
 @pytest.fixture(scope="module")
 def story(site: Site) -> Iterator[Story]:
     """The cluster in use, after the same churn without Muster."""
@@ -177,7 +142,9 @@ def story(site: Site) -> Iterator[Story]:
     site.outside.submit(build.binary, "kwok").result()
     with contextlib.ExitStack() as stack:
         others = stack.enter_context(bystanders.present(home))
-        stack.callback(remove_muster, home)
+        stack.callback(home.kubectl, "label", "node", PLUGIN_NODE, f"{DEPLOY_PLUGIN}-")
+        stack.callback(home.kubectl, "annotate", "node", PLUGIN_NODE, f"{ADOPT}-")
+        stack.callback(installations.remove_muster, home)
         home.kubectl("label", "node", PLUGIN_NODE, f"{DEPLOY_PLUGIN}=true")
         seen = stack.enter_context(history.recorded(home))
         others.churn()
@@ -197,7 +164,7 @@ def home(story: Story) -> Iterator[clusters.Cluster]:
 
 
 def test_doctor_names_the_other_owners_before_the_installation(home: clusters.Cluster) -> None:
-    said = doctor(home)
+    said = installations.kubectl_muster(home, "doctor")
     assert PLUGIN_NODE in said and NVIDIA in said, said
 
 
@@ -216,8 +183,8 @@ def test_the_checks_pass_beside_other_owners(home: clusters.Cluster) -> None:
     home.kubectl("-n", SPACE, "rollout", "status", "deployment,daemonset")
     said = helm(home, "test", "muster", "--logs", *TIMEOUT)
     assert "FAIL" not in said, said
-    assert "failed" not in (said := doctor(home)), said
-    for node, pod in drivers(home).items():
+    assert "failed" not in (said := installations.kubectl_muster(home, "doctor")), said
+    for node, pod in installations.drivers(home).items():
         said = manuals.run(f"kubectl -n {SPACE} exec {pod['metadata']['name']} -- muster-dra-driver doctor", home)
         assert (bystanders.MIG in said) == (node == PLUGIN_NODE), said
 
@@ -280,7 +247,7 @@ def test_without_its_driver_muster_taints_only_the_nodes_that_are_named(story: S
 
 def test_the_plugins_node_is_handed_over_without_its_mig_instances(story: Story, home: clusters.Cluster) -> None:
     def life() -> tuple[str, int]:
-        pod = drivers(home)[PLUGIN_NODE]
+        pod = installations.drivers(home)[PLUGIN_NODE]
         return pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]
 
     before, said = life(), len(story.events("StandingBy"))
