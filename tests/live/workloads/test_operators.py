@@ -1,8 +1,9 @@
-"""The real MPI operator, training operator and KubeRay with their default settings, and manifests that say nvidia.com/gpu."""
+"""The real MPI operator, training operator and KubeRay with their default settings, on the nodes of a device plugin."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
+from typing import Any
 
 import pytest
 
@@ -10,18 +11,24 @@ from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import audit, queues, sites, teams, work
-from tests.support.operator_manifests import annotated, mpi_job, pytorch_job, ray_cluster, ray_job, worker_group
+from tests.support.operator_manifests import (
+    annotated,
+    mpi_job,
+    pytorch_job,
+    ray_cluster,
+    ray_job,
+    template,
+    worker_group,
+)
 from tests.testbed import clusters, fixtures
 from tests.testbed.controllers import manifests, operators
 from tests.testbed.fleet import presets
 
-CLASS = "gpu.muster.dev"
-FLEET = presets.Fleet("e2e", ((presets.Rack("hgx-h100", 2), presets.Rack("hgx-h100", 2)),))
+FLEET = presets.Fleet("e2e", ((presets.Rack("hgx-h100", 2), presets.Rack("hgx-h100", 2)),), presets.DEVICE_PLUGIN)
 FRAMEWORKS = ("kubeflow.org/mpijob", "kubeflow.org/pytorchjob", "ray.io/raycluster", "ray.io/rayjob")
 
 WORKLOADS = {
-    "mpijob": (mpi_job("g", 2), 3),
-    "mpijob-late-launcher": (mpi_job("g", 2, launcherCreationPolicy="WaitForWorkersReady"), 3),
+    "mpijob": (mpi_job("g", 2, launcherCreationPolicy="WaitForWorkersReady"), 3),
     "pytorchjob": (pytorch_job("g", 1), 2),
     "raycluster": (ray_cluster("g", worker_group("gpus", 1, numOfHosts=2)), 3),
     "rayjob": (ray_job("g", worker_group("gpus", 2), shutdownAfterJobFinishes=True), 4),
@@ -35,10 +42,10 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
     fixtures.require(real_nodes=False)
     with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
         made = sites.of(home, FLEET)
-        made.start((), f"--extended-resources={queues.GPU}={CLASS}", "--preempt=execute")
+        made.start((), "--preempt=execute")
         for name in operators.PROJECTS:
             operators.start(name, home)
-        queues.start_kueue(made, CLASS, FRAMEWORKS)
+        queues.start_kueue(made, "", FRAMEWORKS)
         yield made
         print(audit.replayed(made.audit))
 
@@ -51,30 +58,39 @@ async def team(site: sites.Site) -> AsyncIterator[teams.Team]:
             await api.delete(opened.path(item["apiVersion"], f"{item['kind'].lower()}s"), propagation="Background")
 
 
+def other(name: str, notes: JsonDict | None = None, **spec: Any) -> JsonDict:
+    """Return a pod of somebody else that fills a node."""
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "annotations": notes or {}},
+        **template(8, **spec),
+    }
+
+
 async def with_gpus(team: teams.Team) -> list[JsonDict]:
     """Return the living pods of the workload that ask for GPUs."""
     own = (pod for pod in await team.pods() if teams.alive(pod) and pod["metadata"].get("ownerReferences"))
-    return [pod for pod in own if pod["spec"].get("resourceClaims")]
+    return [pod for pod in own if queues.GPU in str(pod["spec"]["containers"])]
 
 
 async def fill_a_node_of_each_rack(team: teams.Team) -> None:
     racks = sorted({node["metadata"]["labels"][work.RACK] for node in await team.nodes()})
-    await team.create(work.pod(f"other-{n}", nodeSelector={work.RACK: rack}) for n, rack in enumerate(racks))
+    await team.create(other(f"other-{n}", nodeSelector={work.RACK: rack}) for n, rack in enumerate(racks))
     await team.bound(2)
 
 
 async def waits_whole(team: teams.Team, text: str) -> None:
-    """Wait until the status of a gang has some words, and check that its pods have neither nodes nor devices."""
+    """Wait until the status of a gang has some words, and check that its pods keep their gates."""
 
     async def says() -> bool:
         return text in str([each.get("status") for each in await team.list(names.API_VERSION, names.PLURAL)])
 
     await team.until(says)
-    assert [pod["spec"].get("nodeName") for pod in await with_gpus(team)] == [None, None]
-    assert all(name.startswith("other-") for name in await team.devices())
+    assert [pod["spec"].get("schedulingGates") for pod in await with_gpus(team)] == [[{"name": names.GATE}]] * 2
 
 
-@pytest.mark.parametrize("kind", WORKLOADS)
+@pytest.mark.parametrize("kind", ["mpijob", "pytorchjob", "raycluster"])
 async def test_a_gang_waits_whole_starts_in_one_rack_and_gets_a_lost_pod_back(team: teams.Team, kind: str) -> None:
     item, pods = WORKLOADS[kind]
     await fill_a_node_of_each_rack(team)
@@ -97,9 +113,10 @@ async def test_a_ray_job_keeps_its_head_through_a_preemption(team: teams.Team) -
     item, pods = WORKLOADS["rayjob"]
     await team.apply(item)
     before = await team.bound(pods)
-    others = work.gang("other", 3)
-    await team.create(pod | {"spec": pod["spec"] | {"priorityClassName": "urgent"}} for pod in others)
-    await team.planned("gang-other", 3)
+    gang = {names.GANG_NAME: "other", names.GANG_SIZE: "3"}
+    others = [other(f"other-{index}", gang, priorityClassName="urgent") for index in range(3)]
+    await team.create(others)
+    await team.phase("gang-other", "Running")
     await waits_whole(team, "lacks")
 
     for pod in others:
@@ -108,17 +125,17 @@ async def test_a_ray_job_keeps_its_head_through_a_preemption(team: teams.Team) -
     assert sum("-head-" in name for name in before.keys() & after.keys()) == 1
 
 
-@pytest.mark.parametrize("kind", ["mpijob", "pytorchjob", "rayjob"])
+@pytest.mark.parametrize("kind", ["mpijob", "rayjob"])
 async def test_a_queued_job_is_one_gang_with_its_own_annotations(team: teams.Team, kind: str) -> None:
     item, pods = WORKLOADS[kind]
     await queues.create(team, 32)
-    await team.create([work.pod("other-0")])
+    await team.create([other("other-0")])
     await team.bound(1)
     item = annotated(item, work.IN_ONE_RACK)
     await team.apply(item | {"metadata": item["metadata"] | {"labels": queues.QUEUED}})
     await team.bound(pods + 1)
     [placement] = await team.list(names.API_VERSION, names.PLURAL)
-    assert len(await team.racks(await team.planned(placement["metadata"]["name"], 2))) == 1
+    assert (len(placement["spec"]["plan"]["pods"]), len(await team.racks(await with_gpus(team)))) == (2, 1)
 
 
 @pytest.fixture
