@@ -158,7 +158,10 @@ def gangs(
             raise _bad(f"makes more than {MAX_GANGS} gangs", remedy="ask for fewer at a time")
     if not asked:
         named = f"; ignored: {', '.join(manifest.ignored[:8])}" if manifest.ignored else ""
-        raise _bad(f"has no workload{named}", remedy="send a Pod, Job, JobSet, LeaderWorkerSet or pods of a PodGroup")
+        raise _bad(
+            f"has no workload{named}",
+            remedy="send a Pod, Job, JobSet, LeaderWorkerSet, MPIJob, PyTorchJob, RayCluster, RayJob or pods of a PodGroup",
+        )
     return asked
 
 

@@ -19,6 +19,7 @@ from tests.support import live
 from tests.support.affinities import apart, labelled, running, spread
 from tests.support.cluster_nodes import HOSTNAME, label, nodes
 from tests.support.cluster_pods import settled
+from tests.support.operator_manifests import mpi_job, pytorch_job, ray_cluster, ray_job, worker_group
 from tests.support.statuses import notes
 from tests.support.volumes import local_disks, storage, with_disk
 
@@ -243,3 +244,20 @@ async def test_the_first_question_about_a_new_topology_key_is_answered_rightly(h
     await settled(home)
     [node] = await tried(asker, as_job(apart(labelled("train"), "pool", "db"), 1))
     assert node in hosts[2:]
+
+
+async def test_the_kinds_of_kubeflow_and_kuberay_count_as_their_operators_do(home: live.Cluster) -> None:
+    asker = await started(home, extended_resources="nvidia.com/gpu=gpu.muster.dev")
+    scaling = ray_cluster("g", worker_group("a", 3, minReplicas=1, numOfHosts=2), enableInTreeAutoscaling=True)
+    service = ray_job("g") | {"kind": "RayService", "spec": {"rayClusterConfig": scaling["spec"]}}
+    for item, pods in (
+        (mpi_job("g", 4), 4),
+        (mpi_job("g", 4, 8), 0),
+        (pytorch_job("g", 2), 3),
+        (pytorch_job("g", 4), 0),
+        (ray_job("g", worker_group("a", 1), worker_group("b", 0, minReplicas=2)), 3),
+        (ray_cluster("g", worker_group("a", 3, numOfHosts=2)), 0),
+        (service, 4),
+    ):
+        answer = await asker.ask("/explain/whatif", yaml.safe_dump(item).encode())
+        assert sum(len(gang["members"]) for gang in answer["gangs"] if answer["fits"]) == pods, item

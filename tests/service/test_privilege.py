@@ -38,6 +38,13 @@ FOREIGN = (
     ("HyperNode", "hypernodes", "topology.volcano.sh", "v1alpha1"),
     ("PodGroup", "podgroups", "scheduling.run.ai", "v2alpha2"),
     ("Topology", "topologies", "kai.scheduler", "v1alpha1"),
+    ("MPIJob", "mpijobs", "kubeflow.org", "v2beta1"),
+    *(
+        (f"{kind}Job", f"{kind.lower()}jobs", "kubeflow.org", "v1")
+        for kind in ("PyTorch", "TF", "JAX", "XGBoost", "Paddle")
+    ),
+    ("RayCluster", "rayclusters", "ray.io", "v1"),
+    ("RayJob", "rayjobs", "ray.io", "v1"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
 )
 """Kinds of which only the right to watch them matters here."""

@@ -301,7 +301,7 @@ def has_lost_quota(ctx: Context, workload: ObservedGang, last_pod: pods.Pod | No
 
 
 def _has_job_ended(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether Kueue says that the job of some pods has ended: Muster does not read such kinds as PyTorchJob."""
+    """Return whether Kueue says that the job of some pods has ended: an annotated gang has no owner that says so."""
     named = {member.pod.annotations.get(well_known.KUEUE_WORKLOAD, "") for member in workload.members}
     stored = [ctx.stored(kueue.WORKLOADS).get((workload.identity.namespace, name)) for name in named]
     return bool(stored) and all(each is not None and each.ended for each in stored)
