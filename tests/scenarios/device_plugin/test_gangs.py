@@ -192,3 +192,18 @@ def test_pods_that_ran_before_the_namespace_was_managed_are_counted_and_never_to
         assert all_gated(town, "vip", 1) and town.pods("earlier") == before
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(1), preempt="execute")
+
+
+def test_a_pool_that_is_scaled_to_zero_is_asked_for_nodes(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(gang("train", "job", 2, 4, "amd.com/gpu"))
+        await asyncio.sleep(60)
+        conditions = [each for pod in town.pods("train") for each in pod["status"]["conditions"]]
+        assert [each["reason"] for each in conditions] == ["Unschedulable"] * 2 and all_gated(town, "train", 2)
+        assert "amd.com/gpu of a device plugin" in message(town, "job-train")
+        town.advertise(nodes(town)[0], 0, 0)
+        town.advertise(nodes(town)[0], 8, 8, "amd.com/gpu")
+        await asyncio.sleep(10)
+        assert count_running(town, "train") == 2
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(1))
