@@ -18,8 +18,12 @@ def is_left_to_plugin(
     """
     if not plugin_resources.is_accelerator(resource):
         return False
-    offered = _models(resource, catalog) or resource in catalog.plugin_slices
-    return bool(offered) or device_classes.of_resource(classes.values(), resource) is None
+    return is_offered(resource, catalog) or device_classes.of_resource(classes.values(), resource) is None
+
+
+def is_offered(resource: str, catalog: device_catalog.Catalog) -> bool:
+    """Return whether a node of the fleet has devices of a plugin under a name."""
+    return bool(_models(resource, catalog)) or resource in catalog.plugin_slices
 
 
 def added(
@@ -40,7 +44,7 @@ def added(
 
 
 def unserved(request: requests.PodRequest, amounts: plugin_resources.Amounts) -> requests.PodRequest:
-    """Return a request with accelerators that no node has now, so that its refusal names them."""
+    """Return a request with accelerators that no node has now: it is refused until one comes."""
     resource, count = next((each for each in amounts if each[0] in plugin_resources.WHOLE), ("", 0))
     models = (plugin_resources.model_name(resource, "any"),) if resource else ()
     return _with(request, count, models, tuple(each for each in amounts if each[0] != resource))

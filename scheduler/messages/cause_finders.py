@@ -10,6 +10,7 @@ from scheduler.messages import (
     empty_domains,
     eviction_advice,
     operator_advice,
+    plugin_messages,
     pod_rule_advice,
     quota_advice,
     share_advice,
@@ -23,6 +24,7 @@ REMEDIES: tuple[waits.Finder, ...] = (
     pod_rule_advice.rules,
     share_advice.shared_claim,
     operator_advice.group_minimum,
+    plugin_messages.unserved,
     silent_nodes.without_devices,
     operator_advice.assignment,
 )

@@ -1,14 +1,39 @@
-"""Why pods did not get their devices from a device plugin."""
+"""Why pods do not get their devices from a device plugin."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from scheduler.claims import plugin_requests
 from scheduler.cluster import world
 from scheduler.lifecycle.views import plugin_capacity
-from scheduler.model import reasons
+from scheduler.messages import waits, wording
+from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
 from scheduler.objects import pods
 
 NAMED = 3
-"""Pods that are named."""
+"""Pods or nodes that are named."""
+
+
+wording.define(
+    NoDevicePlugin="no node has {resource} of a device plugin; see whether the plugin runs on the GPU nodes",
+    PluginBesideDriver=lambda resource, nodes: (
+        f"a DRA driver publishes the GPUs of the nodes that offer {resource}, so nothing is planned there: "
+        f"{reasons.first(nodes, NAMED)}; remove the driver or the device plugin from them"
+    ),
+)
+
+
+@waits.when()
+def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
+    """Yield the resources of a gang that no node of the fleet has."""
+    live = wait.known.live
+    asked = {name for member in wait.workload.members for name, _ in member.pod.plugin_devices}
+    for resource in sorted(name for name in asked if not plugin_requests.is_offered(name, live.catalog())):
+        nodes = filter(None, (live.node(node.name) for node in wait.compiled.topology.nodes))
+        if offering := tuple(node.name for node in nodes if dict(node.extended).get(resource)):
+            yield Cause.of("PluginBesideDriver", resource=resource, nodes=offering)
+        else:
+            yield Cause.of("NoDevicePlugin", resource=resource)
 
 
 def taken(shortage: plugin_capacity.Shortage) -> str:

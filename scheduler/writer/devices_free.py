@@ -60,6 +60,12 @@ async def claim_plugin_devices(known: world.World, new: plans.Plan) -> None:
     )
 
 
+def taken_meanwhile(known: world.World, new: plans.Plan) -> str:
+    """Say which devices of plugins other pods have taken while the record of a plan was written; "" for none."""
+    shortage = next(plugin_capacity.shortages(known, new), None)
+    return plugin_messages.taken(shortage) if shortage else ""
+
+
 async def wait(
     known: world.World,
     new: plans.Plan,

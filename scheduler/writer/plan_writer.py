@@ -67,6 +67,8 @@ class PlanWriter:
         Finds the binding conditions of a device.
     latest : callable
         Asks whether no leader has come after this one.
+    obstacle : callable
+        Says why the pods of a plan must not be ungated after all, "" for nothing; asked once the record is written.
     """
 
     api: client.Client
@@ -78,6 +80,7 @@ class PlanWriter:
     conditions: allocation_status.Conditions = allocation_status.unconditional
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
+    obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
     fenced: fenced_client.FencedClient = field(init=False)
     claims: claim_writer.ClaimWriter = field(init=False)
     pods: pod_writer.PodWriter = field(init=False)
@@ -106,6 +109,8 @@ class PlanWriter:
                 item = await self.records.write(gang, new)
             with self.observer.stage(new.identity.key, "claims"):
                 item = await self._allocating(item, new, fresh)
+            if obstacle := self.obstacle(new):
+                raise StartFailed(obstacle)
         except fenced_client.Fenced as error:
             raise StartFailed(fenced_client.in_words(error), new) from error
         except FAILED as error:

@@ -29,7 +29,7 @@ from scheduler.service.replica import (
     missed_pods,
     run_time_records,
 )
-from scheduler.writer import event_recorder, evictors, fenced_client, observers, plan_writer, recovery
+from scheduler.writer import devices_free, event_recorder, evictors, fenced_client, observers, plan_writer, recovery
 
 LEFT_OUT_NAMED = 8
 """Nodes that can't be planned on are named in the log at the start, so many of them."""
@@ -87,6 +87,7 @@ class Term:
             self.known.live.binding_conditions,
             latest=self.latest,
             uuids=lambda claim: self.known.live.uuids(claim.uid, claim.rows),
+            obstacle=lambda plan: devices_free.taken_meanwhile(self.known, plan),
         )
         if self.number:
             await self._recover(writer)

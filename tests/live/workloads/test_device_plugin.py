@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 
 import pytest
@@ -74,13 +73,13 @@ async def test_the_first_gang_keeps_its_resource_and_gets_no_claim(team: teams.T
 
 
 async def test_no_half_gang_stays_when_another_pod_is_bound_first(team: teams.Team) -> None:
-    await asyncio.to_thread(team.site.home.parts.stop, "kube-scheduler")
+    team.site.home.parts.stop("kube-scheduler")
     try:
         await team.apply(job("train", 4))
         await states(team, "train", ["pinned"] * 4)
         await take_a_gpu(team, next(FLEET.members()).name)
     finally:
-        await asyncio.to_thread(team.site.schedule)
+        team.site.schedule()
     note = await team.event_note("Job/train", "GangNotBound")
     assert f"first ({team.name}/other)" in note and "all 4 pods are deleted" in note
     await states(team, "train", ["gated"] * 4)

@@ -69,7 +69,7 @@ def test_a_node_that_both_serve_takes_neither_kind(tmp_path, monkeypatch):
         town.submit(towns.Gang("claims", "job", 2, 1))
         await asyncio.sleep(60)
         assert all_gated(town, "plugin", 2) and all_gated(town, "claims", 2)
-        print(truths.records(town))
+        assert "remove the driver or the device plugin from them" in scenarios.message(town, "job-plugin")
         town.withdraw(nodes(town)[0])
         await asyncio.sleep(60)
         assert count_running(town, "plugin") == 2

@@ -26,7 +26,8 @@ def on_plugin(seed: int) -> days.Day:
         match step:
             case "submit", gang:
                 if dice.random() < 0.3:
-                    yield from (("foreign", f"other-{number}", dice.choice(nodes), dice.choice([1, 4])), ("pause", 1))
+                    other = "foreign", f"other-{number}", dice.choice(nodes), dice.choice([1, 4])
+                    yield from (("pause", 1), other, ("pause", 1))  # test_races.py has those that come during a write
                 yield "submit", replace(gang, resource=towns.GPU)
             case "withdraw", node:
                 yield "advertise", node, 0

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.lifecycle import patience
-from scheduler.writer import pod_writer
+from scheduler.writer import placement_writer, pod_writer
 from tests.scenarios.device_plugin import plugin_towns
 from tests.scenarios.device_plugin.plugin_towns import all_gated, before_binding, fleet, gang, used
 from tests.support import live, scenarios, towns, truths
@@ -122,6 +122,24 @@ def test_a_pod_in_the_queue_of_kube_scheduler_goes_first_and_nothing_is_ungated(
         )
         await asyncio.sleep(60)
         assert all_gated(town, "train", 2) and town.made["train"] == 2
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+def test_nothing_is_ungated_if_the_gpus_go_while_the_record_is_written(tmp_path, monkeypatch):
+    async def play(town):
+        write = placement_writer.PlacementWriter.write
+
+        async def slow(self, workload, plan):
+            town.bind_foreign("thief", plan.pods[0].node, 1)
+            await asyncio.sleep(0.5)
+            return await write(self, workload, plan)
+
+        monkeypatch.setattr(placement_writer.PlacementWriter, "write", slow)
+        town.submit(gang("train", "job", 2))
+        await asyncio.sleep(60)
+        assert all_gated(town, "train", 2) and town.made["train"] == 2
+        assert "first (default/thief)" in last_event(town, "train", "GangRolledBack")
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
