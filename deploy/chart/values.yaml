@@ -1,4 +1,4 @@
-# Settings of Muster's chart. Most clusters need only `image.registry`.
+# Settings of Muster's chart. Most clusters need only `image.registry`, and on a device plugin `driver.enabled=false`.
 #
 #   helm install muster deploy/chart --namespace muster-system --create-namespace --set image.registry=REGISTRY
 #
@@ -67,8 +67,8 @@ scheduler:
     existingClaim: ""
 
 driver:
-  # The driver stands by on nodes that a device plugin or another GPU driver serves. With or without it, Muster plans the pods
-  # of managed namespaces on the GPUs that NVIDIA's DRA driver publishes.
+  # Muster's own DRA driver, for exact GPUs and NICs. It stands by on nodes that a device plugin or another GPU driver serves.
+  # With or without it, Muster plans the pods of managed namespaces on the GPUs of those. false needs one image and no DaemonSet.
   enabled: true
   # The whole reference of its image, as above.
   image: ""
@@ -134,7 +134,8 @@ certificates:
 gate: webhook
 
 # Extended resources that become claims in managed namespaces, so that manifests for NVIDIA's device plugin get exact devices
-# unchanged. Each names its device class. Leave it empty for as long as the device plugin serves these nodes.
+# unchanged. Each names its device class. Gangs on the device plugin need no entry, and namespaces with the label
+# muster.dev/device-plugin=true stay on the plugin whatever is here.
 #   extendedResources: {nvidia.com/gpu: gpu.muster.dev}
 extendedResources: {}
 
