@@ -67,11 +67,12 @@ def summary(found: report_types.Assessment) -> Iterator[str]:
         yield from losses
     elif not found.gpus.total:
         yield "No GPUs were found, so there is no loss to count."
+    elif found.notes:
+        yield "Nothing is lost in what could be counted. See the notes for what could not."
     else:
-        but = " See the notes for what was not counted." * bool(found.notes)
         yield (
             "Nothing is lost now: no job is partly started, none spans racks although one would hold it, "
-            f"and no free GPU is out of reach of a waiting job.{but}"
+            "and no free GPU is out of reach of a waiting job."
         )
     yield from _starts(found.pending)
 
@@ -106,3 +107,5 @@ def _starts(pending: list[report_types.Pending]) -> Iterator[str]:
         yield f"Muster would start {'none of' if len(pending) > 1 else '0 of'} {jobs} now."
     if fitting := sum(job.verdict == "FitsOnceAdmitted" for job in pending):
         yield f"{reasons.counted(fitting, 'job')} would fit, but Kueue has not admitted {'it' if fitting == 1 else 'them'}."
+    if unknown := sum(job.verdict == "Unknown" for job in pending):
+        yield f"{reasons.counted(unknown, 'job')} could not be planned, and may be missing from these figures."

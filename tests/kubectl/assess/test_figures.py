@@ -303,3 +303,4 @@ def test_jobs_that_a_dump_lacks_are_named_and_not_guessed(tmp_path):
     found = dump.without("Job").assess(tmp_path)
     assert account(found) == {"other_in_use": 8} and verdicts(found) == {"train": "Unknown"}
     assert "The size of 1 job is unknown" in found.notes[0] and "Job ml/train" in found.notes[0]
+    assert "See the notes" in found.summary[0] and found.summary[-1].startswith("1 job could not be planned")
