@@ -21,7 +21,7 @@ BASE ?= main
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
+.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
 .PHONY: stages stage-lint stage-arch stage-types stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -168,7 +168,7 @@ types: $(STAMP) ## strict types
 arch: $(STAMP) ## import contracts
 	$(BIN)/lint-imports --no-cache
 
-bench: bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-gateway ## all benchmarks
+bench: bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway ## all benchmarks
 
 bench-openb: $(STAMP) ## the published packing experiment and our policy beside it; writes build/bench/openb.json
 	$(BIN)/python -m tests.bench openb --check
@@ -187,6 +187,9 @@ bench-live: $(STAMP) ## Muster beside stock kube-scheduler, on real control plan
 
 bench-full: $(STAMP) ## start and memory of the scheduler among 150,000 pods; writes build/bench/full.json
 	$(BIN)/python -m tests.bench full --check
+
+bench-assess: $(STAMP) ## kubectl muster assess on the dump of 5,000 nodes; writes build/bench/assess.json
+	$(BIN)/python -m tests.bench assess --check
 
 bench-stock: $(STAMP) ## stock kube-scheduler's own DRA throughput on simulated nodes; writes build/bench/stock.json
 	$(BIN)/python -m tests.bench stock --check

@@ -21,6 +21,7 @@ import yaml
 
 from dra_driver import config as driver_config
 from muster_gateway import config as gateway_config
+from scheduler.kubectl.assess import permissions
 from scheduler.model import claims
 from scheduler.model.resource_slices import vendors
 from scheduler.service import config as scheduler_config
@@ -84,6 +85,7 @@ def rendered(helm: Path) -> Iterator[tuple[Path, str]]:
         if done.returncode:
             raise RuntimeError(f"helm can't render {template}: {done.stderr.strip()}")
         yield DEPLOY / name, _joined(done.stdout)
+    yield DEPLOY / "scheduler" / "assess.yaml", permissions.cluster_role()
     for name, file in COPIES.items():
         yield DEPLOY / name, (CHART / "files" / file).read_text()
 
