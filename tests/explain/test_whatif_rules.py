@@ -247,6 +247,7 @@ async def test_the_first_question_about_a_new_topology_key_is_answered_rightly(h
 
 
 async def test_the_kinds_of_kubeflow_and_kuberay_count_as_their_operators_do(home: live.Cluster) -> None:
+    await home.api.patch(paths.of("v1", "namespaces", "", "default"), {"metadata": {"labels": {names.MANAGED: "true"}}})
     asker = await started(home, extended_resources="nvidia.com/gpu=gpu.muster.dev")
     scaling = ray_cluster("g", worker_group("a", 3, minReplicas=1, numOfHosts=2), enableInTreeAutoscaling=True)
     service = ray_job("g") | {"kind": "RayService", "spec": {"rayClusterConfig": scaling["spec"]}}
@@ -260,4 +261,4 @@ async def test_the_kinds_of_kubeflow_and_kuberay_count_as_their_operators_do(hom
         (service, 4),
     ):
         answer = await asker.ask("/explain/whatif", yaml.safe_dump(item).encode())
-        assert sum(len(gang["members"]) for gang in answer["gangs"] if answer["fits"]) == pods, item
+        assert sum(len(gang["members"]) for gang in answer["gangs"] if answer["fits"]) == pods, answer
