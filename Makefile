@@ -203,12 +203,11 @@ bench-gateway: $(STAMP) ## the gateway's hooks behind a real Envoy; writes build
 mutation: $(STAMP) ## mutation tests of the core (hours)
 	$(BIN)/mutmut run
 
-# Without the extra "dask": the tests go without a Dask cluster.
 lock: $(STAMP) ## resolve the lock files anew
 	for name in sim scheduler driver gateway dev compiler build protos; do \
 	  case $$name in \
 	    dev) extras="--extra sim --extra scheduler --extra tracing --extra kubectl --extra driver --extra gateway \
-	      --group dev pyproject.toml";; \
+	      --extra dask --group dev pyproject.toml";; \
 	    compiler|build|protos) extras="--group pyproject.toml:$$name";; \
 	    driver) extras="--extra driver --no-emit-package numpy pyproject.toml";; \
 	    gateway) extras="--extra gateway --extra tracing --no-emit-package numpy pyproject.toml";; \

@@ -68,7 +68,7 @@ class Config(pydantic.BaseModel):
     patience_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = pydantic.Field(
         None,
         description="Seconds after which a gang that waits for room is overtaken no more: nodes are kept for it. 0 for "
-        "never. Without this option an hour; with --queue quick as its expected run time says.",
+        "never; an hour without this option. With --queue quick the expected run time decides, up to this limit or a week.",
     )
     least_bandwidth: Annotated[int, pydantic.Field(ge=0, le=100)] = pydantic.Field(
         60,
