@@ -6,6 +6,7 @@ Times are by the loop's clock, and None while a timer does not run.
 import math
 from dataclasses import dataclass, field
 
+from scheduler.objects.pods import Pod
 from scheduler.workloads import observed_gangs
 
 
@@ -119,11 +120,13 @@ class Startup:
     """Bound pods that have not started: since when some lack their driver (infinite for none), and each its sandbox.
 
     `partial_since` says since when they wait for replacements of pods that did not get their devices from a plugin.
+    `planned` has the pods of such a plan as they were last seen, by UID: a controller may delete a rejected one at once.
     """
 
     driverless_since: float = math.inf
     preparing_since: dict[str, float] = field(default_factory=dict)
     partial_since: float = math.inf
+    planned: dict[str, Pod] = field(default_factory=dict)
 
 
 @dataclass(slots=True)

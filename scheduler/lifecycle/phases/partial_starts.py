@@ -6,6 +6,8 @@ A gang that has run before is left to `missing_pods`: its work would be lost.
 """
 
 import math
+from collections.abc import Iterator
+from dataclasses import replace
 
 from scheduler.lifecycle.actions import GiveUp, Step, WakeAt
 from scheduler.lifecycle.context import Context
@@ -23,9 +25,12 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if gang.plan is None or holding is None:
         gang.startup.partial_since = math.inf
         return
-    if not (gang.settled and any(pod.plugin_devices for pod in gang.pods)):
+    if not any(pod.plugin_devices for pod in gang.pods):
         return
-    planned = list(filter(None, map(ctx.known.pod_of, gang.planned)))
+    gang.startup.planned = {pod.uid: pod for pod in _planned(ctx, gang)}
+    if not gang.settled:
+        return
+    planned = list(gang.startup.planned.values())
     bound = [pod for pod in planned if pod.node and not (pod.gone or pod.deleting)]
     if len(bound) >= holding.gang.minimum:
         gang.startup.partial_since = math.inf
@@ -39,6 +44,15 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
             yield from _await_replacements(ctx, gang, bound, now)
         else:
             yield GiveUp(Report(gang, Topic.KUBELET_REJECTED, rejected))
+
+
+def _planned(ctx: Context, gang: TrackedGang) -> Iterator[Pod]:
+    """Yield the planned pods that exist, and those that were rejected and then deleted."""
+    for each in gang.planned_pods:
+        if (pod := ctx.known.pod_of(each.uid)) is not None:
+            yield pod
+        elif each.uid in ctx.known.rejected_gone and each.uid in gang.startup.planned:
+            yield replace(gang.startup.planned[each.uid], node=each.node, phase="Failed", rejected=True)
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:

@@ -45,8 +45,11 @@ def before_binding(town: towns.Town, number: int, fault: Callable[[towns.Item, s
     town.server.controllers._bind = late
 
 
-def reject(town: towns.Town, number: int, reason: str) -> None:
-    """Have the kubelet reject the bound pod of a number, as it does when its devices are missing."""
+def reject(town: towns.Town, number: int, reason: str, deleted: bool = False) -> None:
+    """Have the kubelet reject the bound pod of a number, as it does when its devices are missing.
+
+    Some controllers have it `deleted` at once.
+    """
     kubelet, seen = town._kubelet, {}
 
     def admit(pod: towns.Item) -> None:
@@ -54,6 +57,8 @@ def reject(town: towns.Town, number: int, reason: str) -> None:
         is_new = pod["spec"].get("nodeName") and pod["status"].get("phase") == "Pending"
         if is_new and seen.setdefault(meta["uid"], len(seen)) == number:
             town.patch("pods", meta["name"], {"status": {"phase": "Failed", "reason": reason}}, "status")
+            if deleted:
+                town.delete("pods", meta["name"], 0)
         else:
             kubelet(pod)
 

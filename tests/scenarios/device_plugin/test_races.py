@@ -80,7 +80,7 @@ def test_pods_that_nobody_recreates_wait_for_the_other_pod_and_then_go(tmp_path,
 @pytest.mark.parametrize(("kind", "size", "running"), [("job", 2, 0), ("job", 3, 2), ("bare", 3, 0)])
 def test_a_kubelet_rejects_a_pod(tmp_path, monkeypatch, reason, kind, size, running):
     async def play(town):
-        plugin_towns.reject(town, 1, reason)
+        plugin_towns.reject(town, 1, reason, deleted=reason == "UnexpectedAdmissionError")
         town.submit(gang("train", kind, 2))
         await asyncio.sleep(40)
         assert count_running(town, "train") == running
