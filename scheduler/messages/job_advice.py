@@ -15,7 +15,9 @@ def lacking(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[p
             operators.registry().workloads.get(owner.kind),
             known.gangs.objects.get(owner.kind, namespace, owner.name),
         )
-        if operator and operator.uniform and item is not None and (lacks := operator.missing_fields(item["spec"])):
+        if item is None or pods.controller(item["metadata"]).kind in operators.registry().unwatched_jobs:
+            continue  # users can't write the Job of a launcher
+        if operator and operator.uniform and (lacks := operator.missing_fields(item["spec"])):
             text = (
                 f"an eviction or a drain may end this Job, or keep its pods away for minutes: add {' and '.join(lacks)}"
             )

@@ -116,7 +116,7 @@ def with_templates(
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
         several = [follower_templates.foreseen(role, outline.identity, request_of) for role in several]
         if several:
-            ordered = roles.in_order(several, outlines.annotations(outline.item))
+            ordered = roles.in_order(several, outlines.annotations(outline.item), outline)
             gang, made = model_gangs.of(outline, ordered, objects), {role.name for role in several}
             apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)

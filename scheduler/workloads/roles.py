@@ -463,10 +463,18 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
     return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)
 
 
-def in_order(foreseen: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:
-    """Return the roles of templates as their pods will be ordered and parted; each part has the pod of its template."""
+def in_order(
+    foreseen: Sequence[Role], owner: topology_requests.Notes, outline: outlines.GangOutline | None = None
+) -> tuple[Role, ...]:
+    """Return the roles of templates as their pods will be ordered and parted; each part has the pod of its template.
+
+    The `outline` says which of them are optional.
+    """
+    extra = _left_out(foreseen, outline, None) if outline else {}
+    needed = [role for role in foreseen if role.name not in extra]
+    ordered = (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
     templates = {role.part.role: role.seats for role in foreseen}
-    return tuple(replace(role, seats=role.seats or templates[role.part.role]) for role in _spare_last(foreseen, owner))
+    return tuple(replace(role, seats=role.seats or templates[role.part.role]) for role in ordered)
 
 
 def _part_name(name: str, start: int) -> str:

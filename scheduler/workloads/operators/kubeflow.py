@@ -48,6 +48,9 @@ class TrainingJob(custom_workloads.CustomWorkload):
     replica_specs: str
     """The field of the spec that has the replica types."""
 
+    restart_policy = "Never"
+    """The default of a replica type."""
+
     grouping_keys = (JOB_NAME,)
     failure_events = "FailedCreatePod or MPIJobFailed"
 
@@ -67,6 +70,17 @@ class TrainingJob(custom_workloads.CustomWorkload):
         policy = (spec.get("runPolicy") or {}).get("schedulingPolicy") or {}
         least = outlines.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
         return least - others if 0 < least < workers else workers
+
+    def survives_eviction(self, item: JsonObject) -> bool:
+        """Return whether the job goes on: the operator takes an evicted pod for one that has failed."""
+        policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
+        return "Never" not in policies
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        [whole] = super().outline(identity, members, objects)
+        return (replace(whole, movable=self.survives_eviction(whole.item)),)
 
     def templates(self, item: JsonObject) -> Iterator[JsonObject]:
         return (replicas.get("template") or {} for replicas in self._replica_types(item).values())

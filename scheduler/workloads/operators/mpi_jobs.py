@@ -4,13 +4,13 @@ The MPI operator creates the workers one after the other, and then a Job for the
 WaitForWorkersReady`` it creates that Job only when all workers are ready.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import gangs, names
+from scheduler.model import gangs
 from scheduler.objects import pods
-from scheduler.workloads import custom_workloads, identities, interfaces, observed_gangs, outlines
+from scheduler.workloads import custom_workloads, interfaces, observed_gangs, outlines
 from scheduler.workloads.operators import jobs, kubeflow
 
 KIND = "MPIJob"
@@ -43,9 +43,6 @@ class MPIJob(kubeflow.TrainingJob):
         identity = self.identity(pod.namespace, name)
         return identity if self.gang_as_child(replace(pod, group=""), name, objects) == identity else None
 
-    def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
-        return self.identity(identity.namespace, identity.owner)
-
     def role_of(self, pod: pods.Pod) -> str:
         return pod.labels.get(kubeflow.REPLICA_TYPE) or pod.labels.get(kubeflow.JOB_ROLE, "")
 
@@ -67,31 +64,22 @@ class MPIJob(kubeflow.TrainingJob):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """A launcher with devices that comes after the workers is a second stage; they keep capacity for one like them."""
+        """Workers start without a launcher that waits for them, and keep capacity for it if it is like one of them."""
         [whole] = super().outline(identity, members, objects)
         by_role = {part.role: part for part in whole.parts}
         launcher, workers = by_role.get(LAUNCHER), by_role.get(kubeflow.WORKER)
         if not (launcher and workers and workers.slots and _waits_for_workers(whole.item["spec"])):
             return (whole,)
-        if not custom_workloads.asks_for_devices(launcher.template):
+        if launcher.seated or objects.get(jobs.KIND, identity.namespace, f"{identity.owner}-{LAUNCHER}") is not None:
             return (whole,)
-        if outlines.asks_alike(launcher.template, workers.template) and (_place(workers) or not _place(launcher)):
+        if outlines.asks_alike(launcher.template, workers.template):
             workers = replace(workers, followers=gangs.Followers("", len(launcher.slots)))
-        level = outlines.annotations(whole.item).get(names.REQUIRED_LEVEL)
-        beside = (observed_gangs.AssignedDomain(LAUNCHER, level, node=_place(workers)),) if level else ()
-        first = replace(whole, parts=(workers,), in_all_stages=whole.full)
-        return first, replace(first, identity=identities.staged(identity, LAUNCHER), parts=(launcher,), within=beside)
+        return (replace(whole, parts=(replace(launcher, slots=(), numbers=()), workers)),)
 
-    def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> Collection[observed_gangs.Identity]:
-        """After an eviction the launcher's Job exists already, and its pod must not take devices before the workers."""
-        return [stage.identity for stage in stages[1:] if not (_place(stages[0].parts[0]) or _place(stage.parts[0]))]
+    def survives_eviction(self, item: JsonObject) -> bool:
+        """The MPI operator recreates deleted workers whatever their restart policy is."""
+        return True
 
 
 def _waits_for_workers(spec: JsonObject) -> bool:
     return spec.get("launcherCreationPolicy") == "WaitForWorkersReady"
-
-
-def _place(part: outlines.RoleOutline) -> str:
-    """Return the node of a pod of a role that stays; "" for none."""
-    staying = (seat.pod for seat in part.seated if not (seat.pod.gone or seat.pod.deleting))
-    return next(filter(None, (pod.place for pod in staying)), "")

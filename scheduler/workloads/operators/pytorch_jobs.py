@@ -13,6 +13,7 @@ class PyTorchJob(kubeflow.TrainingJob):
 
     kind, prefix, replica_specs = "PyTorchJob", "pytorchjob", "pytorchReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
+    restart_policy = "OnFailure"
     spec_types = kubeflow.spec_types(kind, replica_specs, "elasticPolicy nprocPerNode")
 
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
@@ -47,4 +48,5 @@ class PaddleJob(kubeflow.TrainingJob):
     """kubeflow.org."""
 
     kind, prefix, replica_specs = "PaddleJob", "paddlejob", "paddleReplicaSpecs"
+    restart_policy = "OnFailure"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)

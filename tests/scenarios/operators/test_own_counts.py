@@ -142,13 +142,22 @@ async def test_workers_keep_capacity_for_a_late_launcher_with_gpus(cluster):
         mpi.launcher(gpus=True)
         assert (await mpi.bound(), running(mpi.town, "next")) == ({"launcher": 1, "worker": 2}, 0)
 
-        await job(mpi.town, "urgent", 3, priority=9)
+        await job(mpi.town, "urgent", 2, priority=9)
         mpi.town.end("next")
         assert await mpi.bound() == {}
         mpi.launcher(gpus=True)
         mpi.replicas("worker", range(2))
         mpi.town.end("urgent")
         assert await mpi.bound(30) == {"launcher": 1, "worker": 2}
+
+
+async def test_nothing_stays_reserved_for_a_launcher_that_has_come(cluster):
+    async with cluster(mpi_job("g", 2, 8, **LATE), 4) as mpi:
+        mpi.replicas("worker", range(2))
+        assert await mpi.bound() == {"worker": 2}
+        mpi.launcher(gpus=True)
+        await job(mpi.town, "next")
+        assert (await mpi.bound(), running(mpi.town, "next")) == ({"launcher": 1, "worker": 2}, 1)
 
 
 async def test_a_late_launcher_with_gpus_stays_in_the_required_domain(cluster):
@@ -190,6 +199,16 @@ async def test_an_elastic_pytorch_job_starts_with_its_master(cluster, least, sta
         torch.replicas("worker", range(3))
         torch.replicas("master", [0])
         assert await torch.bound() == started
+
+
+@pytest.mark.parametrize(("policy", "movable"), [({}, True), ({"restartPolicy": "Never"}, False)])
+async def test_a_job_that_would_fail_is_not_moved(cluster, policy, movable):
+    item = pytorch_job("g", 0)
+    item["spec"]["pytorchReplicaSpecs"]["Master"] |= policy
+    async with cluster(item, 1) as torch:
+        torch.replicas("master", [0])
+        assert await torch.bound() == {"master": 1}
+        assert [each.gang.movable for each in scenarios.machine(torch.town).held] == [movable]
 
 
 async def test_a_worker_that_has_succeeded_is_not_waited_for(cluster):
