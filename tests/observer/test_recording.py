@@ -10,7 +10,8 @@ from simulator.observed import histories
 from simulator.trace import traces
 from tests.observer import clusters
 from tests.observer.clusters import T0
-from tests.testbed.fleet import nodes, presets
+from tests.scenarios.operators import operator_table
+from tests.testbed.fleet import nodes, presets, vendor_slices
 
 
 @pytest.fixture
@@ -142,3 +143,39 @@ def test_the_row_of_a_job_with_many_completions_is_bounded(cluster):
     [job] = histories.read(cluster.at(200).files()).jobs
     assert len(job.runs) == 68 and job.gpu_seconds(T0, T0 + 200) == 16 * 200
     assert not cluster.observer.record.state.finished_pods
+
+
+@pytest.mark.parametrize(
+    ("driver", "devices"), [("gpu.amd.com", vendor_slices.amd()), ("gpu.intel.com", vendor_slices.intel())]
+)
+def test_claims_of_other_vendors(tmp_path, driver, devices):
+    cluster = clusters.Cluster(tmp_path, racks={})
+    cluster.put("nodes", clusters.node("n0", gpus=0))
+    cluster.put("resourceslices", vendor_slices.resource_slice(driver, "n0", devices))
+    cluster.put("deviceclasses", vendor_slices.device_class(driver))
+    four = {"devices": {"requests": [{"name": "gpus", "exactly": {"deviceClassName": driver, "count": 4}}]}}
+    cluster.put("resourceclaimtemplates", {"metadata": {"namespace": "ml", "name": "four"}, "spec": {"spec": four}})
+    claims = [{"name": "gpus", "resourceClaimTemplateName": "four"}]
+    answer = cluster.start().job("a", 1, gpus=1, resource="cpu", resourceClaims=claims).bind(a_0="n0").at(100).report()
+    assert (answer["gpus"], answer["jobs"]["compared"], answer["figures"]["utilisation"]["muster"]) == (8, 1, 0.5)
+
+
+@pytest.mark.parametrize("name", operator_table.OPERATORS)
+def test_the_gang_of_every_operator_is_one_job(cluster, name):
+    """Its second pod is created late, and starts later still."""
+    operator, owners = operator_table.OPERATORS[name], []
+    cluster.start()
+    for each in operator.resources:
+        named = {"apiVersion": each.api_version, "kind": each.kind}
+        item = named | {"metadata": {"namespace": "ml", "name": each.name}, "spec": dict(each.spec)}
+        uid = cluster.put(f"{each.api_version}/{each.kind.lower()}s", item)["metadata"]["uid"]
+        owners.append(named | {"name": each.name, "uid": uid, "controller": True})
+    owners = owners[:1] if operator.owns_pods else []
+    if operator.companion:
+        cluster.pod("head", clusters.pod_spec(1, "cpu"), labels=dict(operator.companion), ownerReferences=owners)
+    for index in range(2):
+        labels = {key: text.format(index=index) for key, text in operator.labels.items()}
+        marks = {"labels": labels, "annotations": dict(operator.annotations), "ownerReferences": owners}
+        cluster.at(10 * index).pod(f"g-{index}", clusters.pod_spec(**operator.spec), **marks)
+    [(_, *times)] = cluster.bind(g_0="n0").at(100).bind(g_1="n1").at(200).jobs()
+    assert times == ["running", 0, 10, 100, 200]

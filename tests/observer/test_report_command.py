@@ -1,18 +1,22 @@
 """``kubectl muster report`` and ``doctor`` as a user calls them, without a running observer."""
 
+import asyncio
 import sys
 
 import pytest
 
+from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, paths
 from scheduler.installation import observer_findings
 from scheduler.kubectl import cli, reports
 from scheduler.model import names
-from scheduler.observer import records
+from scheduler.observer import observer_config, observers, record_folder, records
 from simulator.trace import traces
 from tests.kubectl import plugin
 from tests.observer import clusters
+from tests.patience import patient
 from tests.testbed import embedded
+from tests.testbed.machine import ports
 
 SPACE = "muster-system"
 
@@ -109,3 +113,32 @@ async def test_the_doctor_finds_what_waits_for_a_scheduler_that_is_gone(tmp_path
             ("warn", "in an emptyDir, which is lost with the pod"),
             ("fail", f"no scheduler serves 1 pod with the gate {names.GATE}"),
         ]
+
+
+async def test_a_running_observer_is_read_at_an_address_and_commits_when_it_is_stopped(tmp_path):
+    record_port, health_port = ports.free(2)
+    async with embedded.Server() as server, await client.Client.connect(server.kubeconfig(tmp_path / "config")) as api:
+        await api.create(paths.of("v1", "pods", "default"), {"metadata": {"name": "p"}, "spec": clusters.pod_spec()})
+        config = observer_config.Config(
+            folder=str(tmp_path / "record"),
+            kubeconfig=str(tmp_path / "config"),
+            host="127.0.0.1",
+            record_port=record_port,
+            health_port=health_port,
+        )
+        (folder := tmp_path / "record").mkdir()
+        running = asyncio.create_task(
+            observers.Observer(config, api, record_folder.RecordFolder(folder, 1 << 20)).run()
+        )
+        async with asyncio.timeout(patient(30)):
+            while b"default/pod-p#1" not in (folder / records.STATE).read_bytes():
+                await asyncio.sleep(0.05)
+        files = await reports.fetch(scheduler_client.Location(server=f"http://127.0.0.1:{record_port}"), SPACE)
+        assert b"default/pod-p#1," in files[records.TRACE]
+        with pytest.raises(scheduler_client.Unreachable, match="404"):
+            await reports.fetch(scheduler_client.Location(server=f"http://127.0.0.1:{health_port}"), SPACE)
+        before = (folder / records.STATE).stat().st_mtime_ns
+        running.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await running
+        assert (folder / records.STATE).stat().st_mtime_ns > before
