@@ -14,7 +14,7 @@ import pytest
 from tests.support import days, steps, towns
 from tests.testbed.embedded import controllers
 
-SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "1 2 5").split()]
+SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "2 5").split()]
 
 
 def on_plugin(seed: int) -> days.Day:

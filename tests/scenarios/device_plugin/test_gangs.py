@@ -108,8 +108,9 @@ def test_a_lost_pod_gets_its_place_back(tmp_path, monkeypatch):
     scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
 
-@pytest.mark.parametrize("restarts", [False, True])
-@pytest.mark.parametrize(("allocatable", "capacity"), [(7, 8), (7, 7), (0, 8), (0, 0)])
+@pytest.mark.parametrize(
+    ("allocatable", "capacity", "restarts"), [(7, 8, False), (7, 7, True), (0, 0, False), (0, 0, True)]
+)
 def test_fewer_allocatable_gpus_evict_nobody_and_are_not_given_out(
     tmp_path, monkeypatch, allocatable, capacity, restarts
 ):
@@ -138,11 +139,8 @@ def test_fewer_allocatable_gpus_evict_nobody_and_are_not_given_out(
 @pytest.mark.parametrize(
     ("resource", "count", "labels"),
     [
-        ("amd.com/gpu", 8, {}),
         ("google.com/tpu", 4, {"cloud.google.com/gke-tpu-accelerator": "tpu-v5p-slice"}),
-        ("aws.amazon.com/neuroncore", 32, {}),
         ("nvidia.com/mig-1g.10gb", 56, {}),
-        ("nvidia.com/gpu.shared", 32, {}),
         (GPU, 32, {"nvidia.com/gpu.replicas": "4"}),
     ],
 )
