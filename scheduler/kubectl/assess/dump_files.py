@@ -49,6 +49,8 @@ def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
     if not (isinstance(item, dict) and all(isinstance(item.get(key), str) for key in ("apiVersion", "kind"))):
         raise bad_input.BadInput("has a value without apiVersion and kind", file=file, remedy=f"save {COMMAND}")
     version, kind = item["apiVersion"], item["kind"]
+    if not (kind.isascii() and kind.isalnum()):
+        raise bad_input.BadInput("is no kind", file=file, field="kind", value=kind, remedy=f"save {COMMAND}")
     if (resource := into.listing.resource_of(version, kind)) is None:
         return None
     if version not in resource.versions:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
+import structlog
 import yaml
 
 from scheduler.cluster import fleet
@@ -31,9 +32,8 @@ def assess(
     BadInput
         A file can't be read, or a permission is missing.
     """
-    logs.to_stderr("critical")  # what the scheduler would log is in the notes
     listing = listings.Listing(fleet.Options(level_labels=level_labels))
-    with _without_collections(), inputs.Input(listing, dump) as read:
+    with _without_logs(), _without_collections(), inputs.Input(listing, dump) as read:
         if isinstance(source, scheduler_client.Location):
             asyncio.run(api_lists.read(source, read))
         else:
@@ -65,6 +65,17 @@ def _check_labels(listing: listings.Listing, level_labels: Sequence[str]) -> Non
         if not any(key == label for node in listing.known.store["nodes"].values() for key, _ in node.labels):
             remedy = "name labels that kubectl get nodes --show-labels prints"
             raise bad_input.BadInput(f"no node has the label {label}", file="--level-labels", remedy=remedy)
+
+
+@contextlib.contextmanager
+def _without_logs() -> Iterator[None]:
+    """Silence the scheduler's code, which would log to standard output. What matters of that is in the notes."""
+    before = structlog.get_config()
+    logs.to_stderr("critical")
+    try:
+        yield
+    finally:
+        structlog.configure(**before)
 
 
 @contextlib.contextmanager

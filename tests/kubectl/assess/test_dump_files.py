@@ -65,6 +65,7 @@ def test_a_folder_and_files_that_overlap(tmp_path):
         (b"NAME   STATUS\na1     Ready\n", "is neither JSON nor YAML with objects; save the whole output"),
         (b"items:\n- a: [\n", "line 3: is not valid YAML"),
         (b'{"name": "a1"}', "has a value without apiVersion and kind"),
+        (b'{"apiVersion": "v1", "kind": "Pod "}', "field kind: is no kind, got 'Pod '"),
         (b'{"apiVersion": "v1", "kind": "Node"}', "has a Node without a name"),
         (b'{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": 1}', "Job j is not as an API"),
         (b"\xff\x00\xfe", "is not text in UTF-8 or UTF-16"),

@@ -1,0 +1,37 @@
+"""An assessment of a cluster in which Muster runs agrees with the scheduler there."""
+
+import asyncio
+import json
+
+import pytest
+
+from scheduler.kubectl.assess import runs
+from scheduler.messages import refusal_messages
+from tests.support import scenarios, towns
+
+
+@pytest.mark.parametrize("resource", ["", towns.GPU])
+def test_it_counts_the_same_gpus_and_gives_the_same_reason(resource, tmp_path, monkeypatch):
+    async def play(town):
+        for node in scenarios.nodes(town) if resource else ():
+            town.withdraw(node)
+            town.advertise(node, 8)
+        await asyncio.sleep(5)
+        for gang in (
+            towns.Gang("runs", "job", 2, 6, resource=resource),
+            towns.Gang("waits", "job", 2, 8, resource=resource),
+        ):
+            town.submit(gang)
+            await asyncio.sleep(10)
+        items = [
+            {"apiVersion": kind.api_version, "kind": kind.kind, **item}
+            for kind in town.server.objects.served.values()
+            for item in town.of(kind.storage)
+        ]
+        (tmp_path / "dump.json").write_text(json.dumps(items))
+        found, loop = runs.assess([tmp_path / "dump.json"]), town.home.scheduler.loop
+        assert (found.gpus.other_in_use, found.gpus.stranded) == (12, loop.machine.snapshot.free_gpus) == (12, 12)
+        [waiting], [key] = found.pending, loop.machine.queue.waiting
+        assert f"{waiting.reason}: {waiting.message}" == refusal_messages.text(loop.why(key))
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
