@@ -76,7 +76,7 @@ def of(found: report_types.Assessment) -> Iterator[Section]:
         "Pending jobs",
         ("NAMESPACE", "JOB", "PODS", "GPUS", "AGE", "WITH MUSTER"),
         [
-            (*_called(job), job.pods, job.gpus, _age(job.since, found.at), _outcome(job))
+            (*_called(job), job.pods, job.gpus or "-", _age(job.since, found.at), _outcome(job))
             for job in sorted(found.pending, key=lambda job: order.index(job.verdict))
         ],
         defined["pending"],

@@ -18,7 +18,7 @@ def test_it_counts_the_same_gpus_and_gives_the_same_reason(resource, tmp_path, m
             town.advertise(node, 8)
         await asyncio.sleep(5)
         for gang in (
-            towns.Gang("runs", "job", 2, 6, resource=resource),
+            towns.Gang("runs", "job", 3, 4, resource=resource),
             towns.Gang("waits", "job", 2, 8, resource=resource),
         ):
             town.submit(gang)
