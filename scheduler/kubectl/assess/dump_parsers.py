@@ -155,7 +155,7 @@ class _Json:
     def _fault(self, problem: str, position: int) -> bad_input.BadInput:
         line = self._lines_before + self._text.count("\n", 0, position) + 1
         is_cut = not self._text[position:].strip() or not self._text.rstrip().endswith(("}", "]"))
-        words = "ends in the middle of its JSON" if is_cut else f"is not valid JSON: {problem.removesuffix(' at')}"
+        words = "ends in the middle of its JSON" if is_cut else f"is not valid JSON ({problem})"
         return bad_input.BadInput(words, file=self._file, line=line, remedy=REMEDY)
 
 
