@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from scheduler.gang import deadlines, machine_state, queues
 from scheduler.gang.constraints import separate_roles
 from scheduler.model.causes import Cause
-from scheduler.placement import placements
+from scheduler.placement import bandwidths, placements
 from scheduler.snapshot import bulk
 
 COMMUNICATION = 0.3
@@ -53,7 +53,7 @@ def wait_for(
     config, gang = state.config, entry.gang
     if not config.least_bandwidth or config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return None
-    if gang.gpus < 2 or not placement.bandwidth_mb_s:
+    if gang.gpus < 2 or bandwidths.unknown_links(state.scoring.topology)[list(placement.nodes)].any():
         return None
     best = state.best_bandwidth(gang)
     if placement.bandwidth_mb_s * 100 >= best * config.least_bandwidth:
