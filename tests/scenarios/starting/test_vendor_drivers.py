@@ -105,7 +105,7 @@ async def test_a_gang_starts_whole_in_one_rack_and_the_next_waits_whole(tmp_path
         await home.create(*gang("first", 2, "node", required_level="rack"))
         assert set((await home.bound("first-0", "first-1")).values()) == {"b0", "b1"}
         await home.create(*gang("second", 2, "node"))
-        await status(home, "second", "Waiting")
+        assert (await status(home, "second", "Waiting"))["reason"] != "RolledBack"
         given = await allocations(home)
         assert set(given) == {"first-0", "first-1"}
         for (rows,) in given.values():
@@ -313,7 +313,7 @@ async def test_each_gpu_gets_a_nic_of_dranet_on_its_root_complex(tmp_path, claim
         await home.stop()
         await home.start()
         await home.create(*pods("second"))  # half of the GPUs are free, and no NIC
-        await status(home, "second", "Waiting")
+        assert "agree in pcie_root" in (await status(home, "second", "Waiting"))["message"]
         await delete(home, "first-0", "first-1")
         await home.bound("second-0", "second-1")
 
@@ -351,5 +351,5 @@ async def test_a_pair_gets_no_nic_that_is_tainted_or_that_another_claim_has(tmp_
         withdrawn = {"devices": vendor_slices.dranet("a", ROOTS)[:-2], "pool": {"generation": 2}}
         await home.api.patch(f"{SLICES}/a-{DRANET}", {"spec": withdrawn}, client.MERGE)
         await home.create(*gang("third", 1, "pairs"))
-        await status(home, "third", "Waiting")
+        assert "agree in pcie_root" in (await status(home, "third", "Waiting"))["message"]
         await status(home, "two", "Running")
