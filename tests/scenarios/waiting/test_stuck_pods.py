@@ -313,7 +313,7 @@ def test_a_pod_whose_fellow_came_first_and_runs_far_from_its_volume_hears_what_h
         late["spec"] |= await volumes.volume(town.home, [], [other])
         town.create("pods", late)
         await asyncio.sleep(30)
-        said = (await notes(town.home, "late-0"))[-1]
+        said = scenarios.last_event(town, "late-0")
         assert all(words in said for words in ("the nodes of its volume", "its podAffinity", "delete those that run"))
         town.delete("pods", "first-0", grace_s=0)
         await asyncio.sleep(1)
@@ -379,7 +379,7 @@ def test_a_pod_that_only_an_ending_one_ties_is_told_to_wait(tmp_path: Path, monk
         await asyncio.sleep(1)
         town.create("pods", on_one_node(live.pod("near-1", claim="gpus-2"), "near"))
         await asyncio.sleep(5)
-        said = (await notes(town.home, "near-1"))[-1]
+        said = scenarios.last_event(town, "near-1")
         assert "are ending" in said
         assert "delete those" not in said
 
