@@ -121,12 +121,14 @@ class Startup:
 
     `partial_since` says since when they wait for replacements of pods that did not get their devices from a plugin.
     `planned` has the pods of such a plan as they were last seen, by UID: a controller may delete a rejected one at once.
+    `bound_at` says when each of them came to its node.
     """
 
     driverless_since: float = math.inf
     preparing_since: dict[str, float] = field(default_factory=dict)
     partial_since: float = math.inf
     planned: dict[str, Pod] = field(default_factory=dict)
+    bound_at: dict[str, float] = field(default_factory=dict)
 
 
 @dataclass(slots=True)

@@ -18,6 +18,11 @@ from scheduler.model import gangs
 from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 
+ADMISSION_S = 60.0
+"""A kubelet admits or rejects a new pod within this time. A later rejection is of a pod that has run: after a reboot the
+kubelet admits its pods again, before the device plugin has registered.
+"""
+
 
 def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Replace the pods that have lost their devices before they started, or give up the whole start."""
@@ -28,6 +33,9 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not any(pod.plugin_devices for pod in gang.pods):
         return
     gang.startup.planned = {pod.uid: pod for pod in _planned(ctx, gang)}
+    gang.startup.bound_at = {
+        uid: _bound_at(ctx, gang, pod, now) for uid, pod in gang.startup.planned.items() if pod.node
+    }
     if not gang.settled:
         return
     planned = list(gang.startup.planned.values())
@@ -38,7 +46,7 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from _replace_unbound(ctx, gang, outrun, bound, now)
     elif gang.startup.partial_since < math.inf:
         yield from _await_replacements(ctx, gang, bound, now)
-    elif rejected := _rejected_at_start(planned, holding.gang.minimum):
+    elif rejected := _rejected_at_start(gang, holding.gang.minimum, now):
         if holding.gang.movable and _fit_elsewhere(ctx, gang, rejected):
             gang.startup.partial_since = now
             yield from _await_replacements(ctx, gang, bound, now)
@@ -53,6 +61,13 @@ def _planned(ctx: Context, gang: TrackedGang) -> Iterator[Pod]:
             yield pod
         elif each.uid in ctx.known.rejected_gone and each.uid in gang.startup.planned:
             yield replace(gang.startup.planned[each.uid], node=each.node, phase="Failed", rejected=True)
+
+
+def _bound_at(ctx: Context, gang: TrackedGang, pod: Pod, now: float) -> float:
+    """Return when a pod came to its node, by the loop's clock; that may have been before this leader's time."""
+    if (known := gang.startup.bound_at.get(pod.uid)) is not None:
+        return known
+    return now + min(0.0, ctx.seconds_until(pod.started)) if pod.started else now
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:
@@ -92,9 +107,11 @@ def _await_replacements(ctx: Context, gang: TrackedGang, bound: list[Pod], now: 
     yield GiveUp(Report(gang, Topic.NOT_REPLACED, bound))
 
 
-def _rejected_at_start(planned: list[Pod], minimum: int) -> list[Pod]:
-    """Return the pods that their kubelets rejected, if too few are left and none of these is from an earlier start."""
-    rejected = sorted((pod for pod in planned if pod.rejected), key=lambda pod: pod.name)
+def _rejected_at_start(gang: TrackedGang, minimum: int, now: float) -> list[Pod]:
+    """Return the new pods that their kubelets rejected, if too few are left and none of these is from an earlier start."""
+    planned, bound_at = gang.startup.planned.values(), gang.startup.bound_at
+    new = (pod for pod in planned if now < bound_at.get(pod.uid, now) + ADMISSION_S)
+    rejected = sorted((pod for pod in new if pod.rejected), key=lambda pod: pod.name)
     left = [pod for pod in planned if not (pod.gone or pod.deleting)]
     created = min((pod.created for pod in rejected), default="")
     has_run = any(pod.started and pod.started < created for pod in left)

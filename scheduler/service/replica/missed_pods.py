@@ -118,6 +118,10 @@ def _needs_webhook(pod: pods.Pod, known: world.World) -> bool:
 
 
 def _started_by_others(members: Sequence[pods.Pod], known: world.World) -> bool:
-    """Return whether kube-scheduler alone has begun to bind a gang. One gated pod would make its running pods Muster's."""
-    living = [pod for pod in members if pod.has_devices and not pod.gone]
+    """Return whether kube-scheduler alone has begun to bind a gang.
+
+    One gated pod would make its running pods Muster's. Pods without devices count too: a LeaderWorkerSet or a JobSet
+    restarts them when another pod is evicted.
+    """
+    living = [pod for pod in members if not pod.gone]
     return any(pod.node for pod in living) and not any(ownership.is_gated_for_plugin(pod, known) for pod in living)

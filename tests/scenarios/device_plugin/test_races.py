@@ -90,6 +90,28 @@ def test_a_kubelet_rejects_a_pod(tmp_path, monkeypatch, reason, kind, size, runn
     scenarios.run(tmp_path, monkeypatch, play, fleet(size))
 
 
+@pytest.mark.parametrize(
+    ("kind", "deleted", "restarts"), [("job", False, False), ("job", True, False), ("bare", False, True)]
+)
+def test_a_gang_that_has_run_keeps_its_pods_when_a_kubelet_rejects_one_after_a_reboot(
+    tmp_path, monkeypatch, kind, deleted, restarts
+):
+    async def play(town):
+        town.submit(gang("train", kind, 2))
+        await asyncio.sleep(100)
+        if restarts:
+            await town.restart()
+            await asyncio.sleep(5)
+        stays, lost = (pod["metadata"]["name"] for pod in town.pods("train"))
+        town.patch("pods", lost, {"status": {"phase": "Failed", "reason": "UnexpectedAdmissionError"}}, "status")
+        if deleted:
+            town.delete("pods", lost, 0)
+        await asyncio.sleep(200)
+        assert stays in scenarios.running_pods(town) and count_running(town, "train") == (2 if kind == "job" else 1)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
 def test_a_gang_that_has_run_keeps_its_pods_when_a_replacement_is_outrun(tmp_path, monkeypatch):
     async def play(town):
         outrun(town, 2)

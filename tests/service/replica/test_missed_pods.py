@@ -110,13 +110,16 @@ async def test_pods_of_a_device_plugin_are_replaced_once_they_wait_unless_others
         [node], _ = await home.api.list(paths.of("v1", "nodes"))
         await replica(home, "runs", "old", nodeName=node["metadata"]["name"])
         await replica(home, "gated", "mixed", gated=True)
+        without_gpus = {"containers": [{"name": "main", "image": "none"}], "nodeName": node["metadata"]["name"]}
+        await replica(home, "leader", "led", **without_gpus)
+        await replica(home, "worker", "led")
         for name, gang in (("beside-running", "old"), ("beside-gated", "mixed"), ("single", ""), ("new", "")):
             await replica(home, name, gang)
-        for name in ("beside-running", "beside-gated", "single"):
+        for name in ("beside-running", "beside-gated", "single", "worker"):
             await home.refuse(name)
         webhook.answers = True
         await asyncio.sleep(60)
-        assert set(await home.pods()) == {"runs", "beside-running", "gated", "new"}
+        assert set(await home.pods()) == {"runs", "beside-running", "gated", "new", "leader", "worker"}
 
 
 class Owners(outlines.Objects):
