@@ -49,7 +49,8 @@ def replaced(gang: TrackedGang, lost: Sequence[Pod], left: bool) -> str:
 def missed_webhook(missed: Sequence[Pod]) -> str:
     """Say that pods are deleted which have neither claims nor the gate."""
     named = reasons.first([pod.name for pod in missed], 3)
-    return f"Muster's webhook did not answer at the creation of {named}; it does now, so Muster has them recreated"
+    why = "it did not answer, or the namespace was labelled or Muster upgraded later"
+    return f"pending pods were created without Muster's webhook ({why}), so Muster has them recreated: {named}"
 
 
 def driverless(gang: TrackedGang, stuck: Sequence[Pod]) -> str:

@@ -26,7 +26,7 @@ EVICTIONS = {
     effects.Eviction.MEMBER_LOST: "a pod was lost and its domain has no room for another",
     effects.Eviction.NOT_BOUND: "pods of it were not bound",
     effects.Eviction.CLAIM_REPLACED: "a claim of it was replaced",
-    effects.Eviction.WEBHOOK_MISSED: "Muster's webhook did not answer when they were created",
+    effects.Eviction.WEBHOOK_MISSED: "they were created without Muster's webhook",
     effects.Eviction.STALE_SUBGROUP: "a subgroup is below its minimum while other gangs wait",
 }
 
