@@ -39,6 +39,11 @@ def of(
         if own := by_treatment.get(treatment):
             named = units.listing([job.gang.name for job in own], 1)
             yield f"Not compared, and the same on both sides: {units.counted(len(own), 'job')}, {why}: {named}."
+    if delays_s := compared.delays_s:
+        yield (
+            f"The replay delays {units.counted(len(delays_s), 'job')} of these by {units.duration(sum(delays_s))} in all. "
+            "That time is part of Muster's mean wait."
+        )
     yield from _record(history)
 
 
@@ -73,8 +78,8 @@ def _record(history: histories.History) -> Iterator[str]:
     whole = [(history.began_s, history.ended_s)]
     if changing := sum(intervals != whole for intervals in history.in_service.values()):
         yield (
-            f"Out of service for a time: {units.counted(changing, 'node')}. The replay starts no job there then, lets "
-            "running ones finish, and adds no node."
+            f"Out of service for a time: {units.counted(changing, 'node')}. The replay starts no job there then, and adds "
+            "no node. Once such a node was empty, the replay's jobs move from it at no cost but the wait for other GPUs."
         )
     if history.gaps:
         lasted, estimated = sum(end - start for start, end in history.gaps), sum(job.estimated for job in history.jobs)

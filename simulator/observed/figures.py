@@ -19,6 +19,7 @@ class Figures:
     ----------
     mean_wait_s, median_wait_s, p95_wait_s : float
         From queued until the last pod starts. A job that does not start counts until it was deleted, or the record ends.
+        The replay's mean also bears the delays of the jobs that are not compared.
     large_wait_s : float
         The mean for gangs with more GPUs than the largest node has.
     across_racks : int
@@ -46,15 +47,17 @@ class Comparison:
     multi_pod_gangs: int = 0
     rack_level: str = ""
     gpu_hours_in_service: float = 0.0
+    delays_s: tuple[float, ...] = ()
 
 
 def compare(
     history: histories.History,
     fleet: fabrics.Fabric,
     arrived: Sequence[arrivals.Arrival],
-    replayed: Mapping[str, replays.Start],
+    result: replays.Result,
 ) -> Comparison:
     """Count both sides."""
+    replayed, delays_s = result.starts, tuple(result.delayed_s.values())
     recorded = {each.gang.name: _recorded_start(each.job) for each in arrived if each.job.start_s}
     node_gpus = {node.name: len(node.gpus) for node in fleet.nodes()}
     largest = max(node_gpus.values())
@@ -71,12 +74,12 @@ def compare(
     others_s = sum(_used_s(job, history) for job in others)
     assumed_s = replays.assumed_run_s([each.job for each in arrived])
 
-    def side(starts: Mapping[str, replays.Start], partly_started_s: float) -> Figures:
+    def side(starts: Mapping[str, replays.Start], partly_started_s: float, delayed_s: float) -> Figures:
         waits = np.array([_wait_s(each, starts.get(each.gang.name), history) for each in arrived])
         started = ((each.job, starts[each.gang.name]) for each in arrived if each.gang.name in starts)
         used_s = others_s + sum(_gpu_seconds(job, start, history, assumed_s) for job, start in started)
         return Figures(
-            mean_wait_s=float(waits.mean()),
+            mean_wait_s=float(waits.mean()) + delayed_s / len(waits),
             median_wait_s=float(np.median(waits)),
             p95_wait_s=float(np.percentile(waits, 95, method="inverted_cdf")),
             large_wait_s=float(waits[large].mean()) if large.any() else None,
@@ -87,14 +90,22 @@ def compare(
             utilisation=used_s / in_service_s if in_service_s else None,
         )
 
-    sides = side(recorded, _partly_started_s(arrived)), side(replayed, 0.0)
-    return Comparison(*sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S)
+    sides = side(recorded, _partly_started_s(arrived), 0.0), side(replayed, 0.0, sum(delays_s))
+    return Comparison(*sides, int(large.sum()), len(in_both), level, in_service_s / HOUR_S, delays_s)
 
 
 def rack_level(fleet: fabrics.Fabric) -> str:
-    """Return the level that is called so, or else the finest above the nodes; "" for none."""
-    between = fleet.levels[1:-1]
-    return "rack" if "rack" in between else "".join(between[-1:])
+    """Return the level that is called so, or else the finest that joins several GPU nodes, if possible all; "" for none.
+
+    A finer one may be there only on some machines, or have a domain for each, as the label of NVLink cliques has.
+    """
+    nodes = [node.name for node in fleet.nodes() if node.gpus]
+
+    def rank(level: str) -> tuple[bool, bool, bool]:
+        domains = [domain for node in nodes if (domain := fleet.ancestor(node, level))]
+        return level.endswith("rack"), len(set(domains)) < len(domains), len(domains) == len(nodes)
+
+    return max(reversed(fleet.levels[1:-1]), key=rank, default="")
 
 
 def _recorded_start(job: histories.Job) -> replays.Start:
@@ -103,7 +114,7 @@ def _recorded_start(job: histories.Job) -> replays.Start:
 
 def _wait_s(arrival: arrivals.Arrival, start: replays.Start | None, history: histories.History) -> float:
     latest_s = history.ended_s if arrival.job.start_s else arrival.job.end_s
-    return max(0.0, min(start.time_s if start else latest_s, latest_s) - arrival.queued_s)
+    return max(0.0, min(start.time_s + start.interrupted_s if start else latest_s, latest_s) - arrival.queued_s)
 
 
 def _partly_started_s(arrived: Iterable[arrivals.Arrival]) -> float:

@@ -1,17 +1,20 @@
 """Replays a record's arrivals under the scheduler's default settings, on the nodes that were in service at each time.
 
 It runs the decision machine itself, not the compiled replay: nothing is compiled first, and nodes can come and go.
+It must never use more GPUs than the cluster had, though it puts jobs on other nodes than the cluster did.
 """
 
 import statistics
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler import policies
 from scheduler.gang import effects, events, queue_config
 from scheduler.model import fabrics, gangs, node_admission, requests
+from scheduler.observer import records
 from scheduler.placement import scorings
-from scheduler.snapshot import topologies
+from scheduler.snapshot import admissions, topologies
 from simulator import faults, replay
 from simulator.observed import arrivals, histories
 from simulator.trace import jobs
@@ -26,16 +29,28 @@ LEAD_S = 2
 UNKNOWN_RUN_S = 3600.0
 """The run time of a job that never started, if no job has ended either."""
 
+NO_LOST_WORK = faults.Faults(checkpoint_s=1.0)
+"""A job that has to leave a node continues on another one: it is there only because the replay chose that node."""
+
 Progress = Callable[[int, int], None]
 """Takes the jobs that are done, and all jobs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """When a job starts in the replay, its latency included, and on which nodes."""
+    """When a job starts in the replay, its latency included, on which nodes, and for how long it waits again later."""
 
     time_s: float
     nodes: tuple[str, ...]
+    interrupted_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """By name, the compared jobs that start before the record ends, and for how long they delay each of the others."""
+
+    starts: Mapping[str, Start]
+    delayed_s: Mapping[str, float]
 
 
 def scoring_of(fleet: fabrics.Fabric) -> scorings.Scoring:
@@ -54,28 +69,44 @@ def run(
     arrived: Sequence[arrivals.Arrival],
     scoring: scorings.Scoring,
     progress: Progress = lambda *_: None,
-) -> dict[str, Start]:
-    """Return the start of each job that Muster would start before the record ends, by name."""
+) -> Result:
+    """Replay a record."""
     origin_s, fleet = history.began_s - LEAD_S, scoring.topology
-    by_name = {arrival.gang.name: arrival for arrival in arrived}
-    starts: dict[str, Start] = {}
+    by_name, trace = {arrival.gang.name: arrival for arrival in arrived}, trace_of(history, arrived, fleet)
+    submitted = zip(trace.names.tolist(), trace.submit_s.tolist(), strict=True)
+    waits_since = {name: submit_s for name, submit_s in submitted if name not in by_name}
+    waited_s, starts = defaultdict[str, float](float), dict[str, Start]()
 
     def note(effect: effects.Effect, now: float) -> None:
-        if isinstance(effect, effects.Start) and (arrival := by_name.get(effect.gang.name)):
-            nodes = tuple(fleet.nodes[row].name for row in effect.placement.nodes)
-            starts.setdefault(effect.gang.name, Start(origin_s + now + arrival.latency_s, nodes))
+        name = effect.gang.name
+        if isinstance(effect, effects.Evict):
+            waits_since[name] = now
+        elif isinstance(effect, effects.Start):
+            waited_s[name] += now - waits_since.pop(name, now)
+            if arrival := by_name.get(name):
+                nodes = tuple(fleet.nodes[row].name for row in effect.placement.nodes)
+                starts.setdefault(name, Start(origin_s + now + arrival.latency_s, nodes))
 
     given_up = (arrival.job for arrival in arrived if not arrival.job.start_s)
+    withdrawn_s = {job.gang.name: max(job.end_s, history.began_s) - origin_s for job in given_up}
     replay.Replay(
-        trace_of(history, arrived),
+        trace,
         scoring,
         QUEUE,
+        broken=NO_LOST_WORK,
         until_s=history.ended_s - origin_s,
         decided=note,
-        incidents=list(_cordons(history, fleet)),
-        withdrawn_s={job.gang.name: max(job.end_s, history.began_s) - origin_s for job in given_up},
+        incidents=list(_absences(history, fleet)),
+        withdrawn_s=withdrawn_s,
     ).run(lambda done, total, _: progress(done, total))
-    return starts
+    for name, since_s in waits_since.items():
+        waited_s[name] += max(0.0, withdrawn_s.get(name, history.ended_s - origin_s) - since_s)
+    delayed_s: dict[str, float] = {}
+    for name, seconds in waited_s.items():
+        if name not in by_name and seconds > arrivals.STARTUP_S:
+            job = name.rpartition("/")[0]
+            delayed_s[job] = max(delayed_s.get(job, 0.0), seconds)
+    return Result({name: replace(start, interrupted_s=waited_s[name]) for name, start in starts.items()}, delayed_s)
 
 
 def run_s(job: histories.Job, history: histories.History, assumed_s: float) -> float:
@@ -85,10 +116,10 @@ def run_s(job: histories.Job, history: histories.History, assumed_s: float) -> f
     return job.end_s - job.start_s if job.state == "ended" else history.ended_s - history.began_s + LEAD_S
 
 
-def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival]) -> jobs.Trace:
+def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival], fleet: topologies.Topology) -> jobs.Trace:
     """Return what the replay gets: the arrivals, and the pods of all other jobs."""
     origin_s, assumed_s = history.began_s - LEAD_S, assumed_run_s([arrival.job for arrival in arrived])
-    rows = [*_pinned(history, {arrival.gang.name for arrival in arrived})]
+    rows = [*_other_pods(history, {arrival.gang.name for arrival in arrived}, fleet)]
     rows += [
         (each.gang, each.time_s - origin_s, each.latency_s + run_s(each.job, history, assumed_s)) for each in arrived
     ]
@@ -111,27 +142,52 @@ def trace_of(history: histories.History, arrived: Sequence[arrivals.Arrival]) ->
     )
 
 
-def _pinned(history: histories.History, compared: set[str]) -> Iterator[tuple[gangs.Gang, float, float]]:
-    """Yield a gang, its arrival and its run time for each pod of the jobs that are not compared."""
+def _other_pods(
+    history: histories.History, compared: set[str], fleet: topologies.Topology
+) -> Iterator[tuple[gangs.Gang, float, float]]:
+    """Yield a gang, its arrival and its run time for each pod of the jobs that are not compared.
+
+    A pod that comes during the record may take any node that suits it. If it waited for its own, on which the replay has
+    put another job, the GPUs that this job really had would be free for a third one.
+    """
     origin_s = history.began_s - LEAD_S
     for job in (job for job in history.jobs if job.gang.name not in compared):
         for index, pod in enumerate(job.runs):
             if pod.gpus and pod.node in history.in_service and pod.end_s > history.began_s:
-                role = gangs.Role("pod", 1, requests.PodRequest(gpus=pod.gpus, nodes=node_admission.EVERYWHERE))
                 name, start_s = f"{job.gang.name}/{index}", pod.start_s if pod.start_s >= history.began_s else origin_s
+                movable = _like(job, pod, fleet) if start_s > origin_s else None
+                request = movable or requests.PodRequest(gpus=pod.gpus, nodes=node_admission.EVERYWHERE)
                 # `serves`: the machine learns no run times from them.
-                gang = gangs.Gang(name, (role,), priority=muster_columns.MAX_PRIORITY, within=pod.node, serves=True)
-                yield gang, start_s - origin_s, pod.end_s - start_s
+                gang = gangs.Gang(
+                    name, (gangs.Role("pod", 1, request),), priority=muster_columns.MAX_PRIORITY, serves=True
+                )
+                yield gang if movable else replace(gang, within=pod.node), start_s - origin_s, pod.end_s - start_s
 
 
-def _cordons(history: histories.History, fleet: topologies.Topology) -> Iterator[faults.Timed]:
-    """Yield when nodes stop and start taking jobs. Those that run there finish: an autoscaler would have kept the node."""
-    origin_s = history.began_s - LEAD_S
-    for node in fleet.nodes:
+def _like(job: histories.Job, pod: records.PodRun, fleet: topologies.Topology) -> requests.PodRequest | None:
+    """Return a request for as many GPUs of the same model as a pod had; None if its job does not explain its node."""
+    row = fleet.row[pod.node]
+    for nodes in (role.request.nodes for role in job.gang.roles):
+        if admissions.admitted(fleet, nodes).lasting[row]:
+            return requests.PodRequest(gpus=pod.gpus, gpu_models=(fleet.nodes[row].gpus[0].model.name,), nodes=nodes)
+    return None
+
+
+def _absences(history: histories.History, fleet: topologies.Topology) -> Iterator[faults.Timed]:
+    """Yield when nodes stop and start taking jobs. Once such a node was really empty, the replay's jobs leave it too."""
+    origin_s, used = history.began_s - LEAD_S, defaultdict[str, list[records.Interval]](list)
+    for job in history.jobs:
+        for pod in job.runs:  # the replay holds the GPUs of a pod that has succeeded until its job ends
+            used[pod.node].append((pod.start_s, job.end_s if pod.succeeded else pod.end_s))
+    for name in (node.name for node in fleet.nodes):
         closed_s = history.began_s
-        for start_s, end_s in (*history.in_service.get(node.name, ()), (history.ended_s + 1, 0)):
+        for start_s, end_s in (*history.in_service.get(name, ()), (history.ended_s + 1, 0)):
             if closed_s < start_s and closed_s < history.ended_s:
                 early_s = 1 if closed_s == history.began_s else 0
-                yield closed_s - origin_s - early_s, faults.Incident((events.NodeCordoned(node.name),))
-                yield start_s - origin_s, faults.Incident((events.NodeUncordoned(node.name),), repair=True)
+                yield closed_s - origin_s - early_s, faults.Incident((events.NodeCordoned(name),))
+                empty_s = 1 + max([closed_s, *(until_s for from_s, until_s in used[name] if from_s < start_s)])
+                if empty_s < start_s and not early_s:
+                    yield empty_s - origin_s, faults.Incident((events.NodeFailed(name),))
+                    yield start_s - origin_s, faults.Incident((events.NodeRepaired(name),), repair=True)
+                yield start_s - origin_s, faults.Incident((events.NodeUncordoned(name),), repair=True)
             closed_s = max(closed_s, end_s)

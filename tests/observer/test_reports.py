@@ -103,6 +103,56 @@ def test_tainted_nodes_and_other_gpu_models_are_no_room_to_gain(tmp_path):
     assert both(answer, "meanWaitS") == (500, 500) and not answer["jobs"]["waitedBesideFreeGpus"]
 
 
+def an_autoscaler_removes_the_idle_node(cluster, own, idle):
+    cluster.at(700).delete("nodes", idle).at(1000).job("b", 1).at(1600).put("nodes", clusters.node("new"))
+    cluster.bind(b_0="new")
+    return 600
+
+
+def the_idle_node_is_cordoned(cluster, own, idle):
+    cluster.at(700).change("nodes", idle, lambda node: node["spec"].update(unschedulable=True))
+    cluster.at(1000).job("b", 1).at(2500).finish("a-0").bind(b_0=own)
+    return 1500
+
+
+def a_job_that_is_not_compared_takes_the_idle_node(cluster, own, idle):
+    cluster.at(200).job("waves", 2).bind(waves_0=idle).at(250).finish("waves-0").bind(waves_1=idle)
+    cluster.at(300).job("b", 1).at(2200).finish("waves-1").bind(b_0=idle)
+    return 1900
+
+
+@pytest.mark.parametrize("nodes", [("n0", "n1"), ("n1", "n0")])
+@pytest.mark.parametrize(
+    "happens",
+    [an_autoscaler_removes_the_idle_node, the_idle_node_is_cordoned, a_job_that_is_not_compared_takes_the_idle_node],
+)
+def test_another_choice_of_node_gives_the_replay_no_more_gpus(tmp_path, happens, nodes):
+    cluster = clusters.Cluster(tmp_path, racks={"n0": "a", "n1": "a"}).start().at(100).job("a", 1).bind(a_0=nodes[0])
+    wait_s = happens(cluster, *nodes)
+    recorded, muster = both(answer := cluster.at(3000).report(), "meanWaitS")
+    assert recorded == wait_s / 2 and muster >= recorded - 1 and answer["verdict"] == "no-gain"
+
+
+def test_the_delay_of_a_job_that_is_not_compared_counts_against_muster(tmp_path):
+    """Muster starts b on the node that half of a held, and that the pods of waves got when a was deleted."""
+    cluster = clusters.Cluster(tmp_path, racks={"n0": "a", "n1": "a"}).at(-1).pod("old").bind(old="n0").at(0).start()
+    cluster.job("a", 2).bind(a_0="n1").at(100).job("b", 1).at(200).delete("pods", "a-0", "a-1")
+    cluster.job("waves", 2).bind(waves_0="n1").at(300).finish("waves-0").bind(waves_1="n1")
+    answer = cluster.at(400).finish("waves-1").bind(b_0="n1").at(1400).finish("b-0").at(2000).report()
+    assert both(answer, "meanWaitS") == ((200 + 300) / 2, (200 + 60 + 960) / 2)
+    assert assumes(answer, "The replay delays 1 job of these by 16 min")
+
+
+def test_a_level_with_one_node_in_each_domain_is_no_rack(tmp_path):
+    cluster = clusters.Cluster(tmp_path, racks={})
+    for number in range(4):
+        node = clusters.node(f"n{number}", "", **{"nvidia.com/gpu.clique": f"fabric-{number}.0"})
+        node["metadata"]["labels"]["cloud.google.com/gce-topology-block"] = f"block-{number // 2}"
+        cluster.put("nodes", node)
+    answer = cluster.start().job("a", 2).bind(a_0="n0", a_1="n2").at(500).report()
+    assert both(answer, "gangsAcrossRacks") == (1, 0)
+
+
 def test_a_loss_comes_first(cluster):
     """kube-scheduler ignores the required level. Muster waits until a rack is free."""
     cluster.at(-1).pod("x").pod("y").bind(x="n0", y="n2").at(0).start()
@@ -151,8 +201,8 @@ def test_the_replay_knows_only_declared_run_times(cluster):
         "a-0", "b-0"
     )
     history = histories.read(cluster.files())
-    arrived = arrivals.of(history, history.jobs, replays.scoring_of(history.fleet).topology)
-    trace = replays.trace_of(history, arrived)
+    fleet = replays.scoring_of(history.fleet).topology
+    trace = replays.trace_of(history, arrivals.of(history, history.jobs, fleet), fleet)
     assert (trace.duration_s.tolist(), sorted(trace.expected_s.tolist())) == ([500, 500], [0, 7200])
 
 
