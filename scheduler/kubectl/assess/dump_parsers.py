@@ -203,4 +203,6 @@ class _Yaml(yaml.composer.Composer, yaml.constructor.SafeConstructor, yaml.resol
         return self.construct_document(self.compose_node(None, 0))
 
 
-_Yaml.add_constructor("tag:yaml.org,2002:timestamp", _Yaml.construct_scalar)  # type: ignore[type-var]  # times stay text
+# Times stay text. So do = and <<, which kubectl does not quote, and which PyYAML otherwise refuses as values.
+for _tag in ("timestamp", "value", "merge"):
+    _Yaml.add_constructor(f"tag:yaml.org,2002:{_tag}", _Yaml.construct_scalar)  # type: ignore[type-var]

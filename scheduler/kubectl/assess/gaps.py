@@ -15,11 +15,18 @@ NAMED = 3
 RACK_LIKE = re.compile(r"(^|[-./_])(rack|block|leaf|switch)", re.I)
 
 
+GPU_LIKE = re.compile(r"(nvidia|amd)[.]com/|.*gpu", re.I)
+
+REPLICATING = ("", "ReplicaSet", "DaemonSet")
+"""Kinds of owners whose pods are known to work alone."""
+
+
 def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     """Yield a sentence for each gap."""
     yield from _of_nodes(cluster)
     yield from _of_levels(cluster)
     yield from _of_podless_groups(cluster)
+    yield from _of_unknown_kinds(cluster)
     if unreadable := cluster.known.store.unreadable:
         (store, key), problem = min(unreadable.items())
         yield (
@@ -37,13 +44,18 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     if rejected:
         name = min(rejected)
         yield f"The GPUs of {reasons.counted(len(rejected), 'node')} are not counted. Node {name}: {rejected[name]}."
-    without_gpus = (cluster.known.live.node(each.name) for each in topology.nodes if not each.gpus)
-    sliced = [node.name for node in without_gpus if node is not None and plugin_resources.accelerators(node.extended)]
+    without_gpus = [node for each in topology.nodes if not each.gpus and (node := cluster.known.live.node(each.name))]
+    sliced = [node.name for node in without_gpus if plugin_resources.accelerators(node.extended)]
     if sliced:
         yield (
             f"A device plugin offers only MIG partitions, time slices or cores on {reasons.counted(len(sliced), 'node')} "
             f"({reasons.first(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
         )
+    offered = {name for node in without_gpus for name, count in node.extended if count}
+    if unknown := sorted(
+        name for name in offered if GPU_LIKE.match(name) and not plugin_resources.is_accelerator(name)
+    ):
+        yield f"Muster does not know these resources, and counts neither them nor their jobs: {reasons.some(unknown, NAMED)}."
     planned = {machine.driver for machine in cluster.known.live.machines()}
     if others := sorted({part.driver for part in cluster.known.store["slices"].values()} - planned):
         yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.some(others, NAMED)}."
@@ -82,6 +94,21 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
         yield (
             f"{reasons.counted(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.first(named, NAMED)}). "
             "A job without pods is listed as pending only if Kueue holds it."
+        )
+
+
+def _of_unknown_kinds(cluster: clusters.Cluster) -> Iterator[str]:
+    """Yield the owners of several GPU pods that are no gang, as a TFJob is."""
+    known = cluster.known
+    owned = (pod for pod in known.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
+    alone = (pod for pod in owned if (gang := known.gang_of(pod)) and gang.kind == identities.STANDALONE)
+    counts = Counter(
+        f"{pod.owner.kind} {pod.namespace}/{pod.owner.name}" for pod in alone if jobs.asks_for_devices(pod)
+    )
+    if named := sorted(owner for owner, count in counts.items() if count > 1):
+        yield (
+            f"The GPU pods of {reasons.counted(len(named), 'owner')} count one by one, so never as partly started or across "
+            f"racks ({reasons.first(named, NAMED)}). If they work together, see docs/workloads.md for how to make them a gang."
         )
 
 

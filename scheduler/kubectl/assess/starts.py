@@ -34,7 +34,7 @@ def is_partly_started(job: jobs.Job) -> bool:
     A group without templates that has no pending pod may have had its pods: those that finished can be deleted.
     """
     expects_more = bool(job.pending) or operators.of(job.seen.identity).has_templates
-    return 0 < len(job.bound) < job.needed and expects_more and not job.lacks_owner
+    return 0 < len(job.bound) < job.needed and expects_more and not (job.lacks_owner or job.in_waves)
 
 
 def submissions(every: Iterable[jobs.Job], restart: bool) -> list[Submission]:

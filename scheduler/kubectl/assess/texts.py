@@ -10,7 +10,8 @@ DEFINITIONS = {
     "parallelism N is one gang of N pods, as it is for Muster's scheduler, even if its pods could work alone. Only pods "
     "that ask for devices count. The figures are of one moment, and count GPUs as allocated, not as busy.",
     "partlyStarted": "A job is partly started if some of its pods have nodes, but fewer than its minimum. The GPUs of "
-    "these pods count. A job that was created seconds ago may still be starting.",
+    "these pods count. A job that was created seconds ago may still be starting. A Job with more completions than "
+    "parallelism counts neither here nor as across racks: its pods work alone.",
     "acrossRacks": "A running job counts if its pods are in several racks, and one rack could hold it by its requests, "
     "selectors and tolerations. It fits now if its own GPUs and free ones suffice; no free GPU is offered to two jobs. "
     "Without a level called rack, the finest level above the node stands for it.",

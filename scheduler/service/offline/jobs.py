@@ -36,6 +36,8 @@ class Job:
         Kueue has not admitted it. It has no pods then, or gated ones.
     created : str
         When its oldest pending pod was created, or its owner while it has no pods.
+    in_waves : bool
+        It is a Job with more completions than pods at a time, so its pods can't all work together.
     """
 
     seen: observed_gangs.ObservedGang
@@ -43,6 +45,7 @@ class Job:
     pending: tuple[pods.Pod, ...] = ()
     in_kueue: bool = False
     created: str = ""
+    in_waves: bool = False
 
     @property
     def key(self) -> str:
@@ -134,7 +137,13 @@ class JobReader:
                 in_kueue = not bound and any(well_known.KUEUE_ADMISSION_GATE in pod.gates for pod in pending)
                 created = min((pod.created for pod in pending or bound), default="")
                 seen = self._priorities.apply(seen)
-                yield Job(self._with_any_flavor(seen) if in_kueue else seen, bound, pending, in_kueue, created)
+                seen = self._with_any_flavor(seen) if in_kueue else seen
+                yield Job(seen, bound, pending, in_kueue, created, self._runs_in_waves(identity))
+
+    def _runs_in_waves(self, identity: observed_gangs.Identity) -> bool:
+        item = self._known.store["jobs"].get((identity.namespace, identity.owner)) if identity.kind == "Job" else None
+        spec = (item or {}).get("spec") or {}
+        return bool((spec.get("completions") or 0) > (spec.get("parallelism") or 1))
 
     def _recreated(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod as Muster's webhook would leave it at its creation, and once Kueue has admitted it."""

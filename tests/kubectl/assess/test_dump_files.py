@@ -27,6 +27,7 @@ FORMS = {
     "yaml": yaml.safe_dump(DUMP.as_list).encode(),
     "documents": (yaml.safe_dump_all(DUMP.items, explicit_start=True) + "---\n# end\n").encode(),
     "unquoted times": yaml.safe_dump(DUMP.as_list).replace("'2026", "2026").replace("00Z'", "00Z").encode(),
+    "unquoted signs": yaml.safe_dump(DUMP.as_list).replace("image: trainer", "args: [=, <<]").encode(),
     "aliases": yaml.safe_dump({"kind": "List", "items": [*DUMP.items, *DUMP.items]}).encode(),
     "lines": "\n".join(map(json.dumps, reversed(DUMP.items))).encode(),
     "array": json.dumps(DUMP.items).encode(),

@@ -304,3 +304,23 @@ def test_jobs_that_a_dump_lacks_are_named_and_not_guessed(tmp_path):
     assert account(found) == {"other_in_use": 8} and verdicts(found) == {"train": "Unknown"}
     assert "The size of 1 job is unknown" in found.notes[0] and "Job ml/train" in found.notes[0]
     assert "See the notes" in found.summary[0] and found.summary[-1].startswith("1 job could not be planned")
+
+
+def test_a_job_that_runs_in_waves_loses_nothing(tmp_path):
+    dump = dumps.Dump().racks(a=2, b=2)
+    dump.job("spread", 2, 8, ["a1", "b1"])["spec"]["completions"] = 100
+    dump.job("short", 3, 8, ["a2", "b2"])["spec"]["completions"] = 100
+    found = dump.assess(tmp_path)
+    assert dumps.account(found) == {"other_in_use": 32} and [job.pods for job in found.pending] == [1]
+
+
+def test_jobs_and_gpus_of_unknown_kinds_are_named(tmp_path):
+    dump = dumps.Dump().racks(a=1)
+    dump.node("renamed", gpus=0)["status"]["allocatable"]["nvidia.com/a100"] = "8"
+    owned = {"ownerReferences": [dumps.reference(dump.add("example.com/v1", "Training", "bert"))]}
+    dump.pod("bert-0", 8, "a1", owned)
+    dump.pod("bert-1", 8, "", owned)
+    found = dump.assess(tmp_path)
+    resources, owners = found.notes
+    assert "nvidia.com/a100" in resources and "(Training ml/bert)" in owners
+    assert found.summary[0].startswith("Nothing is lost in what could be counted")
