@@ -131,9 +131,9 @@ class Site:
     asker: questions.Asker
 
     async def whatif(self) -> Verdict:
-        items = (
-            [self._owner(True)] if self.case.kind in operators.registry().workloads else list(self._pods(True, None))
-        )
+        known = operators.registry()  # a queued PyTorchJob is an annotated gang, so its pods are asked about
+        by_owner = self.case.kind in known.workloads and self.case.kind not in known.unwatched_jobs
+        items = [self._owner(True)] if by_owner else list(self._pods(True, None))
         status, _, body = await self.asker.raw("/explain/whatif", orjson.dumps({"kind": "List", "items": items}))
         answer = orjson.loads(body)
         if status == 400:
