@@ -27,6 +27,11 @@ class Config(pydantic.BaseModel):
     )
     host: str = pydantic.Field("0.0.0.0", description="Address of the probes, which name nothing of the cluster.")
     health_port: Port = pydantic.Field(9446, description="Their port.")
+    extra_drivers: str = pydantic.Field(
+        "",
+        description="DRA drivers whose whole devices count as GPUs, beside those of NVIDIA, AMD, Intel and Google; "
+        "joined by commas.",
+    )
     level_labels: str = pydantic.Field(
         "", description="Node labels of the topology, coarsest first, joined by commas; empty finds the usual ones."
     )

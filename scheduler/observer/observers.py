@@ -35,9 +35,10 @@ class Observer:
     """One process."""
 
     def __init__(self, config: Config, api: client.Client, record: record_folder.RecordFolder) -> None:
-        labels = tuple(label.strip() for label in config.level_labels.split(",") if label.strip())
+        drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
+        options = fleet.Options(level_labels=_names(config.level_labels), drivers=drivers)
         self._config, self._api = config, api
-        self._recorder = recorder.Recorder(api, record, fleet.Options(level_labels=labels))
+        self._recorder = recorder.Recorder(api, record, options)
         self._store = self._recorder.known.store
         self._readers: asyncio.Queue[asyncio.Future[records.Files]] = asyncio.Queue()
         self._recording = False
@@ -113,3 +114,7 @@ async def main(config: Config) -> None:
         kubeconfig = Path(config.kubeconfig) if config.kubeconfig else None
         async with await client.Client.connect(kubeconfig, user_agent="muster-observer") as api:
             await tasks.run_until_stopped(Observer(config, api, record).run())
+
+
+def _names(setting: str) -> tuple[str, ...]:
+    return tuple(name.strip() for name in setting.split(",") if name.strip())

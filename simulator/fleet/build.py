@@ -198,6 +198,7 @@ class Builder:
         kind, own = member.group.machine, self.fleet.spec.machines
         if kind in own:
             machine = _own_machine(own[kind], kind, name)
+            machine = replace(machine, links=nodes.Links(own[kind].links or machine.links))
         elif kind in catalog.KINDS:
             machine = catalog.build(kind, name)
         else:

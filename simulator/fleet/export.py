@@ -73,7 +73,7 @@ def _node(machine: nodes.NodeTopology, domain: str, own: dict[str, dict[str, Any
 
 def _is_built_in(machine: nodes.NodeTopology) -> bool:
     """Return whether the name of its kind says all about a machine."""
-    if machine.machine not in catalog.KINDS:
+    if machine.machine not in catalog.KINDS or machine.links is not nodes.Links.STATED:
         return False
     kind = catalog.build(machine.machine, "kind")
     return (kind.cpu_milli, kind.memory_mib) == (machine.cpu_milli, machine.memory_mib)
@@ -88,6 +88,8 @@ def _own(machine: nodes.NodeTopology, own: dict[str, dict[str, Any]]) -> str:
     facts: dict[str, Any] = {"like": like} if like else {"gpus": len(machine.gpus)}
     if machine.gpus and not like:
         facts["model"] = machine.gpus[0].model.name
+    if machine.links is not nodes.Links.STATED:
+        facts["links"] = machine.links.value
     facts |= {"cpuMilli": machine.cpu_milli, "memoryMiB": machine.memory_mib}
     kind = next((kind for kind, known in own.items() if known == facts), "")
     if not kind:

@@ -26,9 +26,13 @@ class _Frozen(pydantic.BaseModel):
 
 
 class Machine(_Frozen):
-    """A machine of our own: wired `like` a built-in kind, or with `gpus` of a `model` about whose links nothing is known."""
+    """A machine of our own: wired `like` a built-in kind, or with `gpus` of a `model` about whose links nothing is known.
+
+    `links` marks the figures of its nodes as those of a dump are marked.
+    """
 
     like: str = ""
+    links: Literal["", "assumed", "unknown"] = ""
     gpus: Annotated[int, pydantic.Field(ge=0, le=16, strict=True)] = 0
     model: str = ""
     cpu_milli: Annotated[int, pydantic.Field(ge=0, le=100_000_000)] = 0

@@ -25,7 +25,7 @@ EVERYTHING = {
     "scheduler": {
         "decisions": {"storageClass": "nfs"},
         "documents": {"quotas": {}},
-        "settings": {"level-labels": "a,b"},
+        "settings": {"level-labels": "a,b", "extra-drivers": "npu.example.com"},
     },
 }
 
@@ -73,6 +73,7 @@ def test_the_pod_has_the_program_s_settings_and_preempts_nothing(everything):
     given = (argument.removeprefix("--").split("=", 1) for argument in container["args"])
     config = observer_config.Config(**{name.replace("-", "_"): value for name, value in given})
     assert (config.folder, config.level_labels) == (container["volumeMounts"][0]["mountPath"], "a,b")
+    assert config.extra_drivers == "npu.example.com"
     assert config.record_port == observer_findings.RECORD_PORT
     assert [port["containerPort"] for port in container["ports"]] == [config.health_port]
     assert "priorityClassName" not in spec and container["securityContext"]["readOnlyRootFilesystem"]

@@ -201,3 +201,13 @@ def test_a_node_has_the_gpus_of_any_source_and_each_driver_that_is_left_out_is_n
     assert [note.removeprefix("left out: ").partition(",")[0] for note in fleets.notes(fleet)] == left_out
     [machine] = fleet.nodes()
     assert {gpu.fabric_id for gpu in machine.gpus} <= {labels.get("nvidia.com/gpu.clique", "")}
+
+
+@pytest.mark.parametrize(
+    ("published", "links"), [(TRAY | NICS, "assumed"), ({vendor_slices.AMD: vendor_slices.amd()}, "unknown")]
+)
+def test_an_exported_fleet_says_where_its_links_come_from(published, links) -> None:
+    slices = (vendor_slices.resource_slice(driver, "n", devices) for driver, devices in published.items())
+    text = export.document(dump.read("dump", dumped(node_object("n"), *slices)), "lab")
+    (read,) = build.fleet(document.parse("lab.yaml", text, fleet_documents.FleetError)).nodes()
+    assert read.links.value == links
