@@ -20,11 +20,11 @@ Taints = tuple[tuple[str, resource_slices.DeviceTaint], ...]
 
 
 class SelectorError(ValueError):
-    """A selector can't be used; `expression` is the one at fault."""
+    """A selector can't be used; `expression` is the one at fault. `of_nic`: a network driver's NIC lacks what it reads."""
 
-    def __init__(self, expression: str, problem: str) -> None:
+    def __init__(self, expression: str, problem: str, of_nic: bool = False) -> None:
         super().__init__(problem)
-        self.expression = expression
+        self.expression, self.of_nic = expression, of_nic
 
 
 @dataclass(frozen=True, slots=True)
@@ -413,10 +413,10 @@ def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: 
             if not cel.compile_expression(text).holds(device):
                 return False
         except cel_device.CelError as error:
-            problem = SelectorError(text, f"{error} (device {device.name} of node {shape.example})")
+            problem = f"{error} (device {device.name} of node {shape.example})"
             if not isinstance(error, cel_device.MissingField):
-                raise problem from error
-            seen.problem = seen.problem or problem
+                raise SelectorError(text, problem) from error
+            seen.problem = seen.problem or SelectorError(text, problem, device.name in shape.attached)
             return False
         finally:
             seen.read |= device.read

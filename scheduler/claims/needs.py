@@ -183,6 +183,9 @@ def exact_choices(
     try:
         match = catalog.match(wanted)
     except device_catalog.SelectorError as error:
+        if error.of_nic:
+            problem = f"{UNSUITED} now: {error}; a driver may leave that out while a pod has the NIC"
+            raise RequestError(where, problem, passing=True, unsuited=True) from error
         owner = f"DeviceClass {own.name}" if error.expression in own.selectors else "selectors"
         shown = error.expression if len(error.expression) <= 200 else error.expression[:197] + "..."
         raise RequestError(

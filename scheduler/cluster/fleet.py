@@ -658,7 +658,7 @@ class Fleet:
         }
 
     def _with_nics(self, machine: NodeDevices) -> NodeDevices:
-        """Return a node with the NICs of network drivers; one that a claim has stays when it is published no more."""
+        """Return a node with the NICs of network drivers; one that a claim has stays as it was last published whole."""
         name = machine.topology.name
         before = self._nics.pop(name, {})
         parts = [part for part in self._parts.get(name, {}).values() if part.driver in vendors.NICS]
@@ -669,7 +669,8 @@ class Fleet:
             entries |= vendor_slices.nic_entries([part for part in parts if part.driver == driver])
         in_use = {device for _, device in self.allocated(name)}
         lost = sorted(in_use & before.keys() - entries.keys())
-        self._nics[name] = entries | {device: before[device] for device in lost}
+        moved = [device for device in sorted(in_use) if vendor_slices.has_lost_attributes(device, before, entries)]
+        self._nics[name] = entries | {device: before[device] for device in (*lost, *moved)}
         machine = vendor_slices.with_nics(machine, self._nics[name], in_use)
         taints = (*(taint for part in parts for taint in part.taints), *((device, UNPUBLISHED) for device in lost))
         barring = ((device, taint) for device, taint in taints if device in machine.nic_drivers and _bars(taint))

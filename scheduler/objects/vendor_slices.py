@@ -59,6 +59,17 @@ def nic_entries(parts: Sequence[ResourceSlice]) -> Entries:
     return {entry["name"]: (part.driver, entry) for part in current for entry in whole(part).content.entries()}
 
 
+def has_lost_attributes(name: str, before: Entries, current: Entries) -> bool:
+    """Return whether a NIC is published with less than before, as dranet does while its interface is in a pod.
+
+    Selectors that suited it would take its node for one without such NICs, where a gang only has to wait for them.
+    """
+    if name not in before or name not in current:
+        return False
+    had, has = (set(entry.get("basic", entry).get("attributes") or ()) for _, entry in (before[name], current[name]))
+    return not had <= has
+
+
 def with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
     """Return a node with the NICs of network drivers beside its GPUs; without any, if one of them can't be read."""
     try:

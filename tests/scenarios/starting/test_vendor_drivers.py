@@ -353,3 +353,30 @@ async def test_a_pair_gets_no_nic_that_is_tainted_or_that_another_claim_has(tmp_
         await home.create(*gang("third", 1, "pairs"))
         assert "agree in pcie_root" in (await status(home, "third", "Waiting"))["message"]
         await status(home, "two", "Running")
+
+
+async def test_a_gang_waits_for_nics_that_lose_attributes_while_pods_have_them(tmp_path):
+    async def publish(generation, moved):
+        entries = vendor_slices.dranet("a", ROOTS)
+        for entry in entries[2:] if moved else ():
+            del entry["attributes"]["dra.net/ifName"]
+        spec = {"devices": entries, "pool": {"generation": generation}}
+        await home.api.patch(f"{SLICES}/a-{DRANET}", {"spec": spec}, client.MERGE)
+
+    named = f"{RDMA} && device.attributes['dra.net'].ifName.startsWith('eth')"
+    async with cluster(tmp_path, NVIDIA, DRANET) as home:
+        await add_p4d(home, "a")
+        await home.create(template("pairs", request("gpu", NVIDIA, count=2), request("nic", DRANET, named, count=2)))
+        await home.start()
+        await home.create(*gang("first", 2, "pairs"))
+        await home.bound("first-0", "first-1")
+        await publish(2, moved=True)
+        await home.create(*gang("second", 2, "pairs"))
+        assert "can never" not in (await status(home, "second", "Waiting"))["message"]
+
+        await home.stop()  # the next scheduler has never seen the attribute
+        await home.start()
+        assert "while a pod has the NIC" in await event(home, "GangInvalid")
+        await publish(3, moved=False)
+        await delete(home, "first-0", "first-1")
+        await home.bound("second-0", "second-1")
