@@ -21,7 +21,7 @@ BASE ?= main
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway gateway-demo test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
+.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
 .PHONY: stages stage-lint stage-arch stage-types stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -139,7 +139,10 @@ cluster: $(STAMP) ## a real Kubernetes cluster on this machine, left running; UP
 cluster-demo: $(STAMP) ## the demo on a real cluster: kubelets, containers, JobSet; needs root
 	$(BIN)/python -m tests.demo.cluster
 
-gateway-demo: $(STAMP) ## the gateway's side with a real Envoy: identity, refusals, the way of a request in the log
+envoy-gateway: $(STAMP) ## after changing deploy/gateway/envoy-gateway.yaml: run it through Envoy Gateway's translator; needs Go
+	$(BIN)/python -m tests.gateway.envoy_gateway.translations
+
+gateway-demo: $(STAMP) ## from an agent's request to its GPU, with a real Envoy, the scheduler and the driver
 	$(BIN)/python -m tests.demo.gateway
 
 cluster-down: $(STAMP) ## end it

@@ -15,6 +15,7 @@ COMMANDS = {
     "run": ("run", "Answer gateways until SIGTERM."),
     "scaler": ("scaler", "Answer autoscalers how many replicas of a workload can run."),
     "policy": ("policy", "Check a GatewayPolicy, or run it against examples."),
+    "api-key": ("api_key", "Generate an API key and its entry for the policy."),
     "audit": ("audit", "Prove that the log is whole, find all about a request, or decide requests again."),
     "envoy": ("envoy", "Examine a configuration of Envoy, or print a right one."),
     "approve": ("approve", "Answer a ticket in a trial without an API server."),

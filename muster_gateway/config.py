@@ -31,13 +31,22 @@ class Config(pydantic.BaseModel):
     operations_port: Port = pydantic.Field(9452, description="Port for probes and metrics.")
     workers: Annotated[int, pydantic.Field(ge=1, le=64)] = pydantic.Field(2, description="Processes that answer.")
     replicas: Annotated[int, pydantic.Field(ge=1, le=1000)] = pydantic.Field(
-        1, description="Replicas of this program; rates of the policy are shared out among them."
+        1, description="Replicas of this program; rates of requests are shared out among them."
+    )
+    accounts_delay_s: Annotated[float, pydantic.Field(ge=10, le=600)] = pydantic.Field(
+        60.0,
+        description="GPU time is charged this long after it has passed. The gateway has to report each request within it, "
+        "also one that still runs.",
     )
     tls_certificate: str = pydantic.Field("", description="PEM file; without it all ports but the probes' are plain.")
     tls_key: str = pydantic.Field("", description="PEM file of the key.")
     tls_secret: str = pydantic.Field(
         "",
         description="Secret in which Muster keeps certificates that it makes and renews itself, instead of files.",
+    )
+    ca_config_map: str = pydantic.Field(
+        "",
+        description="ConfigMap into which Muster copies the ca.crt beside its certificate, for gateways to verify it.",
     )
     service: str = pydantic.Field("muster-gateway", description="With --tls-secret, name of the Service.")
     client_ca: str = pydantic.Field("", description="PEM file; gateways have to show a certificate signed by it.")

@@ -100,6 +100,8 @@ gateway:
   # A whole GatewayPolicy; required.
   #   policy: {apiVersion: muster.dev/v1alpha1, kind: GatewayPolicy, metadata: {name: agents}, spec: {rules: [...]}}
   policy: {}
+  # Or its text, which Helm does not reinterpret: --set-file gateway.policyText=policy.yaml
+  policyText: ""
   # The whole reference of its image, as above.
   image: ""
   replicas: 2
@@ -107,6 +109,15 @@ gateway:
   workers: 2
   # Options of `muster-gateway run --help`, without the dashes in front.
   settings: {}
+  # As in a pod. For files and sockets that the policy or the settings name, and for HTTPS_PROXY and AWS_* variables.
+  volumes: []
+  volumeMounts: []
+  env: []
+  envFrom: []
+  # For a cloud's workload identity, by which the audit log's bucket is written.
+  serviceAccountAnnotations: {}
+  # Further ports to which the network policy lets it connect: a proxy, an identity provider, a bucket.
+  toPorts: []
   # The audit log. The disk has to be quick: a request is answered when its record is there. Size and class count when a
   # replica starts for the first time; later, change its PersistentVolumeClaim.
   audit:

@@ -6,7 +6,9 @@ another way is refused, not interpreted.
 
 from __future__ import annotations
 
+import dataclasses
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -17,6 +19,11 @@ from muster_gateway.authorisation import forms
 
 KEYS = ("model", "method", "params", "jsonrpc")
 CALL_KEYS = ("name", "arguments")
+MESSAGE_KEYS = frozenset(("jsonrpc", "id", "method", "params", "result", "error"))
+"""All members of a JSON-RPC message. A body with others may be a request to another kind of server too."""
+
+OWN_ACTIONS = ("infer", "call-tool")
+CHARSET = re.compile(r"""charset\W*([^;,"' ]*)""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +34,8 @@ class Body:
     ----------
     ambiguous : str
         Why it can't be relied on, "" where it can.
+    is_whole : bool
+        Of an ambiguous body: nothing more of it can follow, so an approver can still be shown all of it.
     """
 
     model: str = ""
@@ -34,9 +43,12 @@ class Body:
     action: str = ""
     arguments: str = ""
     ambiguous: str = ""
+    is_whole: bool = False
 
 
 EMPTY = Body()
+NOT_READ = Body()
+"""Stands for a body that the policy does not need."""
 
 LONGEST = 32 << 20
 """Bytes of a body that Muster reads. Clients of audio routes send up to 25 MB."""
@@ -82,10 +94,19 @@ def handed_over(content: bytes, method: str, headers: Mapping[str, str]) -> Body
     # Envoy calls a body whole that fills its buffer to the last byte, whatever follows.
     if (partial is not None and "true" in partial) or (length and not is_whole):
         return CUT
+    body = _content(content, headers, is_whole)
+    has_ended = is_whole or len(content) < LEAST_SHOWN
+    return dataclasses.replace(body, is_whole=True) if body.ambiguous and has_ended else body
+
+
+def _content(content: bytes, headers: Mapping[str, str], is_whole: bool) -> Body:
     kind = headers.get("content-type", "")
+    lowered = kind.lower()
+    is_recoded = "charset" in lowered and not {*CHARSET.findall(lowered)} <= {"utf-8", "utf8", "us-ascii"}
+    if content and (is_recoded or headers.get("content-encoding", "identity").lower() != "identity"):
+        return Body(ambiguous=f"the body is compressed or not in UTF-8, {UNKNOWN}; send it as plain UTF-8")
     if content.startswith(b"--"):  # which no JSON does
         return _form(forms.multipart_model, content, kind)
-    lowered = kind.lower()
     if "json" in lowered and "form" not in lowered:
         return read(content)
     return _json_or_form(content, lowered, is_whole)
@@ -144,7 +165,7 @@ def read(body: bytes) -> Body:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             pass  # the other way knows the reason
         else:
-            return Body(model=model, action="infer")
+            return Body(model=model, action="infer" if model else "")
     try:
         content = json.loads(body, object_pairs_hook=_object)
     except (ValueError, RecursionError):
@@ -174,7 +195,7 @@ def _object(pairs: Iterable[tuple[str, Any]]) -> _Object:
 
 def _doubt(content: _Object, keys: tuple[str, ...]) -> str:
     """Return why servers may disagree about a key: some take the first of two, others the last, others any case."""
-    written = [key for key in content.keys_written if key.lower() in keys]
+    written = [key for key in content.keys_written if key.casefold() in keys]
     if len(set(written)) == len(written) and all(key in keys for key in written):
         return ""
     return f"the body has one of the keys {', '.join(keys)} twice, or in another spelling"
@@ -185,6 +206,8 @@ def _named(content: _Object) -> Body:
         return Body(ambiguous=doubt)
     method, model = content.get("method"), content.get("model", "")
     if "jsonrpc" in content or isinstance(method, str):
+        if not content.keys() <= MESSAGE_KEYS or method in OWN_ACTIONS or not isinstance(method, str | None):
+            return Body(ambiguous=f"the body has the key method or jsonrpc but is no JSON-RPC message, {UNKNOWN}")
         return _call(method, content.get("params"))
     if not isinstance(model, str):
         return Body(ambiguous="the model is not a text")
@@ -194,7 +217,7 @@ def _named(content: _Object) -> Body:
 def _call(method: Any, params: Any) -> Body:
     """Return what a JSON-RPC call of MCP asks for."""
     if method != "tools/call":
-        return Body(action=str(method or ""))
+        return Body(action=method or "")
     if not isinstance(params, _Object) or not isinstance(params.get("name"), str) or not params["name"]:
         return Body(ambiguous="the call names no tool")
     if doubt := _doubt(params, CALL_KEYS):

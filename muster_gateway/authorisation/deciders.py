@@ -13,10 +13,11 @@ from typing import Any, Protocol
 from muster_gateway.authorisation import headers
 from muster_gateway.authorisation.decisions import Decision, Outcome
 from muster_gateway.authorisation.knowledge import Knowledge
-from muster_gateway.policies import approval_uses, approvals, policy_documents, rate_limits
-from muster_gateway.policies.compiled_policies import CompiledPolicy, Verdict
+from muster_gateway.policies import approval_uses, approvals, policy_documents, rate_limits, request_details
+from muster_gateway.policies.compiled_policies import AMBIGUOUS, CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
-from muster_gateway.principals.principals import ANONYMOUS, Principal, UnknownPrincipal
+from muster_gateway.principals import api_keys
+from muster_gateway.principals.principals import ANONYMOUS, Credentials, Principal, UnknownPrincipal
 
 READING = ("GET", "HEAD", "OPTIONS")
 
@@ -106,6 +107,11 @@ class Decider:
             answer(unread)
             return
         decision = self._decided(policy, request, now, asserted)
+        if decision.challenges:
+            issuers = policy.document.spec.trust.issuers
+            decision = dataclasses.replace(
+                decision, login=tuple(each.issuer for each in issuers if each.kind == "User")
+            )
 
         def record(decision: Decision) -> None:
             def written(error: OSError | None) -> None:
@@ -127,18 +133,26 @@ class Decider:
     ) -> Decision:
         number, known, degradation = secrets.token_hex(16), self.knowledge, policy.document.spec.degradation
         try:
-            principal = asserted or known.authenticate(request.credentials, now)
+            principal, unknown_key = (asserted, None) if asserted else self._identified(request.credentials, now)
         except UnknownPrincipal as error:
-            if error.reason == "keys-away":
-                return Decision(number, "unavailable", pool=request.pool, reason=str(error))
-            challenges = headers.challenges(request.credentials.authorization, error.token_error)
-            return Decision(number, "unauthenticated", pool=request.pool, reason=str(error), challenges=challenges)
+            return _unidentified(number, request, error)
         case = _Case(number, principal, policy.verdict(principal, request), request, now)
         if principal.pod_uid and known.age("pods", now) > degradation.api_server_s:
             return case.refused("unavailable", f"it is not known whether the token's pod still runs: {AWAY}", 1.0)
         if case.verdict.reason:
+            if unknown_key and principal is ANONYMOUS and case.verdict.is_about_principal:
+                return _unidentified(number, request, unknown_key)
             return case.forbidden()
         return self._limited(case, degradation)
+
+    def _identified(self, credentials: Credentials, now: float) -> tuple[Principal, UnknownPrincipal | None]:
+        """Return who asks, and the error of an unknown API key, which counts as none: OpenAI's clients always send one."""
+        try:
+            return self.knowledge.authenticate(credentials, now), None
+        except UnknownPrincipal as error:
+            if error.reason != api_keys.UNKNOWN:
+                raise
+            return self.knowledge.authenticate(dataclasses.replace(credentials, authorization=""), now), error
 
     def _limited(self, case: _Case, degradation: policy_documents.Degradation) -> Decision:
         """Return the decision about what the rules allow."""
@@ -147,11 +161,15 @@ class Decider:
         if rule.approval is not None:
             if is_away:
                 return case.refused("unavailable", f"approvals are not known: {AWAY}", 1.0)
-            if refused := self._unapproved(case, rule.approval):
-                return refused
+            ticket = self._approved(case, rule.approval)
+            if isinstance(ticket, Decision):
+                return ticket
+            case = dataclasses.replace(case, ticket=ticket)
         tenant = case.verdict.tenant
         if (until := known.over_budget.get(tenant, 0.0)) > case.now:
             return case.refused("limited", f"the budget of tenant {tenant} is used up", until - case.now)
+        if (until := known.over_rate.get(tenant, 0.0)) > case.now:
+            return case.refused("limited", f"tenant {tenant} is over its tokens per minute", until - case.now)
         if rule.rate is not None and (wait := self._wait(case, rule.rate)):
             return case.refused("limited", f"over {rule.rate.requests:g} requests in {rule.rate.per_s:g} s", wait)
         if not case.request.pool:
@@ -162,18 +180,30 @@ class Decider:
         if endpoints == "":
             reason = f"pool {case.request.pool} has no healthy endpoint for tenant {tenant or 'none'}"
             return case.refused("unavailable", reason, 1.0)
+        if endpoints is None and case.request.context.get("hint") == "header":
+            reason = (
+                f"the endpoints of pool {case.request.pool} do not fit into a header; configure the hint by ext_proc"
+            )
+            return case.refused("unavailable", reason)
         return case.allowed(endpoints or "")
 
-    def _unapproved(self, case: _Case, approval: policy_documents.Approval) -> Decision | None:
-        """Return the refusal of what no person has approved."""
-        name = case.ticket
-        state = self.knowledge.approvals.state(name, case.now)
+    def _approved(self, case: _Case, approval: policy_documents.Approval) -> Decision | str:
+        """Return the ticket that a person has approved, or else the refusal."""
+        request, answers = case.request, self.knowledge.approvals
+        ignored = [*approval.ignore_headers, *(["authorization"] if case.principal.has_token else [])]
+        is_short = len(request.content) <= 4 * request_details.LONGEST  # or it is not worth parsing
+        details = request_details.of(request, ignored) if is_short else {}
+        if not is_short or not request_details.can_be_shown(request, details):
+            reason = f"a person has to approve this, and can be shown at most {request_details.LONGEST} characters"
+            return dataclasses.replace(case.refused("denied", reason), is_too_large=True)
+        name = answers.name(approvals.ticket(case.principal, case.verdict.rule.name, request, details), case.now)
+        state = answers.state(name, case.now)
         if state == "approved":
-            return None
+            return name
         if state == "denied":
-            return case.refused("denied", f"{self.knowledge.approvals.answers[name].by} did not approve it")
+            return case.refused("denied", f"{answers.answers[name].by} did not approve it")
         refused = case.refused("awaits-approval", "a person has to approve this", ASK_AGAIN_S, name)
-        self.ask(refused, case.request, approval, case.now)
+        self.ask(dataclasses.replace(refused, details=details), request, approval, case.now)
         return refused
 
     def _wait(self, case: _Case, rate: policy_documents.Rate) -> float:
@@ -194,12 +224,7 @@ class _Case:
     verdict: Verdict
     request: GatewayRequest
     now: float
-
-    @property
-    def ticket(self) -> str:
-        """Return the name of what a person has to agree to, "" where the rule asks nobody."""
-        rule = self.verdict.rule
-        return approvals.ticket(self.principal, rule.name, self.request) if rule.approval else ""
+    ticket: str = ""
 
     def allowed(self, endpoints: str = "") -> Decision:
         rule = self.verdict.rule
@@ -219,11 +244,11 @@ class _Case:
 
     def forbidden(self) -> Decision:
         """Return what a rule denies; another token may help where the rule reads who asks."""
-        if self.principal is ANONYMOUS:
-            return dataclasses.replace(
-                self.refused("unauthenticated", self.verdict.reason), challenges=headers.challenges()
-            )
         refused = self.refused("denied", self.verdict.reason)
+        if self.request.is_too_large and self.verdict.rule is AMBIGUOUS:
+            refused = dataclasses.replace(refused, is_too_large=True)
+        if self.principal is ANONYMOUS:
+            return dataclasses.replace(refused, outcome="unauthenticated", challenges=headers.challenges())
         if not (self.verdict.is_about_principal and self.principal.has_token):
             return refused
         shown = self.request.credentials.authorization
@@ -241,6 +266,13 @@ class _Case:
             retry_after_s=retry_after_s,
             ticket=ticket,
         )
+
+
+def _unidentified(number: str, request: GatewayRequest, error: UnknownPrincipal) -> Decision:
+    if error.reason == "keys-away":
+        return Decision(number, "unavailable", pool=request.pool, reason=str(error))
+    challenges = headers.challenges(request.credentials.authorization, error.token_error)
+    return Decision(number, "unauthenticated", pool=request.pool, reason=str(error), challenges=challenges)
 
 
 def _used(decision: Decision, use: approval_uses.Use) -> Decision:
@@ -297,5 +329,6 @@ def _record(
             "ambiguous": request.ambiguous,
             "unread": request.unread,
             "context": request.context,
+            **({"is_whole": True} if request.unread and request.is_whole else {}),
         },
     }

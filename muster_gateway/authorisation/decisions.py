@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from muster_gateway.principals.principals import ANONYMOUS, Principal
@@ -44,6 +44,12 @@ class Decision:
         Endpoint of the partner that was chosen already.
     challenges : str
         Header ``www-authenticate``: which credentials would help, and what is wrong with the token.
+    login : tuple of str
+        Issuers at which a client without a valid token can log in.
+    is_too_large : bool
+        It is refused for the size of its body.
+    details : mapping
+        What the ticket covers beside the fields that rules read.
     """
 
     id: str
@@ -60,11 +66,14 @@ class Decision:
     endpoints: str = ""
     near: str = ""
     challenges: str = ""
+    login: tuple[str, ...] = ()
+    is_too_large: bool = False
+    details: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
 
     @property
     def status(self) -> int:
         """Return the HTTP status."""
-        return STATUS[self.outcome]
+        return 413 if self.is_too_large else STATUS[self.outcome]
 
     def explanation(self) -> dict[str, str]:
         """Return what the client reads: a word, the reason, the rule and the decision's id."""

@@ -7,19 +7,17 @@ from collections.abc import Mapping
 from typing import Any
 
 import grpc
-import orjson
 import structlog
 
-from muster_gateway.authorisation import bodies, headers
+from muster_gateway.authorisation import bodies, client_requests, headers, refusals
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
 from muster_gateway.endpoints.envoy_configs import VERIFIED
-from muster_gateway.policies import spellings
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
 
-CODES = {401: 16, 403: 7, 429: 8, 503: 14}
+CODES = {200: 7, 401: 16, 403: 7, 413: 8, 429: 8, 503: 14}
 """Codes of gRPC for those of HTTP. Only that they are not 0 matters."""
 
 log = structlog.get_logger()
@@ -39,7 +37,7 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
             policy = self._decider.knowledge.policy
             asked = read(request.attributes, policy is not None and policy.reads_body, _begun_trace(context))
             decision = await self._decider.decide(asked, time.time())
-            return answered(decision, client_headers(request.attributes.request.http), asked.traceparent)
+            return answered(decision, asked.headers, asked.traceparent, asked)
         except Exception:
             log.exception("a check failed")
             raise
@@ -54,35 +52,19 @@ def _begun_trace(context: grpc.aio.ServicerContext[Any, Any] | None) -> str:
 def read(attributes: authz_pb2.AttributeContext, with_body: bool, traceparent: str = "") -> GatewayRequest:
     """Return what Envoy asks about; `traceparent` is that of its own span."""
     http, route = attributes.request.http, attributes.context_extensions
-    sent, (path, doubt) = client_headers(http), spellings.read(http.path.partition("?")[0])
-    body = bodies.EMPTY
-    if with_body:
-        body = bodies.handed_over(http.raw_body or http.body.encode(), http.method, sent)
-    near = route.get("near", "")
-    return GatewayRequest(
-        method=http.method,
-        host=spellings.host(http.host),
-        path=path,
-        pool=route.get("pool", ""),
-        model=body.model,
-        tool=body.tool,
-        action=body.action,
-        arguments=body.arguments,
-        near=sent.get(near, "") if near else "",
-        ambiguous=doubt,
-        unread=body.ambiguous,
-        traceparent=traceparent or sent.get("traceparent", ""),
-        credentials=Credentials(
-            peer=attributes.source.principal,
-            certificate=attributes.source.certificate,
-            authorization=sent.get("authorization", ""),
-            forwarded=sent.get("x-forwarded-client-cert", ""),
-            proof=sent.get("dpop", ""),
-            target=(http.method, http.host, http.path.partition("?")[0]),
-            verified=_claims(attributes.metadata_context.filter_metadata),
-        ),
-        context=dict(route),
+    sent, content = client_headers(http), http.raw_body or http.body.encode()
+    body = bodies.handed_over(content, http.method, sent) if with_body else bodies.NOT_READ
+    credentials = Credentials(
+        peer=attributes.source.principal,
+        certificate=attributes.source.certificate,
+        authorization=sent.get("authorization", ""),
+        forwarded=sent.get("x-forwarded-client-cert", ""),
+        proof=sent.get("dpop", ""),
+        target=(http.method, http.host, http.path.partition("?")[0]),
+        verified=_claims(attributes.metadata_context.filter_metadata),
     )
+    message = client_requests.Message(http.method, http.host, http.path, sent, content)
+    return client_requests.read(message, body, credentials, dict(route), route.get("pool", ""), traceparent)
 
 
 def client_headers(http: authz_pb2.AttributeContext.HttpRequest) -> Mapping[str, str]:
@@ -112,7 +94,9 @@ def _value(value: Any) -> Any:
     return None if kind in (None, "null_value") else getattr(value, kind)
 
 
-def answered(decision: Decision, sent: Mapping[str, str], traceparent: str = "") -> authz_pb2.CheckResponse:
+def answered(
+    decision: Decision, sent: Mapping[str, str], traceparent: str = "", request: GatewayRequest = GatewayRequest()
+) -> authz_pb2.CheckResponse:
     """Return a decision as Envoy reads it; its access log brings back the metadata."""
     answer = authz_pb2.CheckResponse()
     if decision.outcome == "allowed":
@@ -123,12 +107,13 @@ def answered(decision: Decision, sent: Mapping[str, str], traceparent: str = "")
         allowed.headers_to_remove.extend(headers.removed(sent, decision, ours))
         _add(allowed.response_headers_to_add, headers.DECISION, decision.id)
     else:
-        answer.status.code = CODES[decision.status]
+        refusal = refusals.of(decision, request)
+        answer.status.code = CODES[refusal.status]
         denied = answer.denied_response
-        denied.status.code = decision.status
-        for name, value in headers.refused(decision).items():
+        denied.status.code = refusal.status
+        for name, value in refusal.headers.items():
             _add(denied.headers, name, value)
-        denied.body = orjson.dumps(decision.explanation()).decode()
+        denied.body = refusal.body.decode()
     metadata = answer.dynamic_metadata.fields
     for name, value in (
         ("decision", decision.id),

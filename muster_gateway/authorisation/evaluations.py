@@ -26,6 +26,9 @@ MOST = 100
 """Evaluations in one request."""
 
 KINDS = {"user": "user", "workload": "workload", "service-account": "service-account"}
+FACTS = ("pool", "model", "tool")
+"""What rules read of a resource: its type names one of them, and its properties may name the others."""
+
 STOPS = {"execute_all": None, "deny_on_first_deny": False, "permit_on_first_permit": True}
 """Answers after which no further one is wanted."""
 
@@ -101,6 +104,8 @@ class Evaluations:
         context = content.get("context") or {}
         if not isinstance(context, dict):
             raise ValueError("context: must be an object")
+        if "resource" in context:
+            raise ValueError("context.resource: is set from resource; use another name")
         properties = subject.get("properties") or {}
         principal = Principal(
             _text(subject, "subject", "id"),
@@ -108,18 +113,23 @@ class Evaluations:
             evidence=f"asserted by {asker.id}",
             claims={**NO_CLAIMS, **properties} if isinstance(properties, dict) else NO_CLAIMS,
         )
+        named = resource.get("properties") or {}
+        if not isinstance(named, dict):
+            raise ValueError("resource.properties: must be an object")
+        facts = {fact: _text(named, "resource.properties", fact) for fact in FACTS if fact in named}
+        if facts.setdefault(kind, name) != name:
+            raise ValueError(f"resource.properties.{kind}: must be the same as resource.id")
+        further = {"resource": named, "action": action.get("properties")}
+        texts = {
+            key: value if isinstance(value, str) else orjson.dumps(value).decode() for key, value in context.items()
+        }
         request = GatewayRequest(
             action=_text(action, "action", "name"),
-            pool=name if kind == "pool" else "",
-            model=name if kind == "model" else "",
-            tool=name if kind == "tool" else "",
-            context={
-                "resource": f"{kind}/{name}",
-                **{
-                    key: value if isinstance(value, str) else orjson.dumps(value).decode()
-                    for key, value in context.items()
-                },
-            },
+            pool=facts.get("pool", ""),
+            model=facts.get("model", ""),
+            tool=facts.get("tool", ""),
+            context=texts | {"resource": f"{kind}/{name}"},
+            content=orjson.dumps(further, option=orjson.OPT_SORT_KEYS) if any(further.values()) else b"",
         )
         decision = await self._decider.decide(request, now, "evaluation", principal)
         return {"decision": decision.outcome == "allowed", "context": decision.explanation()}

@@ -20,11 +20,10 @@ from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive, Scope, Send
 
-from muster_gateway.authorisation import bodies, headers
+from muster_gateway.authorisation import bodies, client_requests, headers, refusals
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
 from muster_gateway.endpoints import envoy_configs
-from muster_gateway.policies import spellings
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from scheduler.common.http import extender_messages, request_bodies
@@ -45,19 +44,39 @@ class HttpChecks:
         if not names_pool(target):
             await _answer(send, 404, {}, b"the path names no pool")
             return
-        body = bodies.EMPTY
-        policy = self._decider.knowledge.policy
-        if policy is not None and policy.reads_body:
-            try:
-                body = await _body(Request(scope, receive), sent)
-            except ClientDisconnect:
-                return
-            except HTTPException as late:
-                await _answer(send, late.status_code, {"connection": "close"}, b"the body is not whole")
-                return
-        asked = read(scope["method"], target, sent, body)
-        decision = await self._decider.decide(asked, time.time())
-        await _answer(send, decision.status, *answered(decision, sent, asked.traceparent))
+        if query := scope.get("query_string"):
+            target += f"?{query.decode('latin-1')}"
+        content: bytes | None = b""
+        try:
+            if sent.get("content-length") != "0":
+                content = bytes(await request_bodies.read(Request(scope, receive), bodies.LONGEST))
+        except extender_messages.BadRequest:
+            content = None
+        except ClientDisconnect:
+            return
+        except HTTPException as late:
+            await _answer(send, late.status_code, {"connection": "close"}, b"the body is not whole")
+            return
+        asked = asked_about(self._decider, scope["method"], target, sent, content)
+        await _answer(send, *response(await self._decider.decide(asked, time.time()), asked))
+
+
+def asked_about(
+    decider: Decider, method: str, target: str, sent: Mapping[str, str], content: bytes | None
+) -> GatewayRequest:
+    """Return what the gateway asks about; `content` is None if it is too long to be read."""
+    policy, body = decider.knowledge.policy, bodies.NOT_READ
+    if policy is not None and policy.reads_body:
+        body = bodies.TOO_LONG if content is None else whole_body(content, method, sent)
+    return read(method, target, sent, body, content or b"")
+
+
+def response(decision: Decision, request: GatewayRequest) -> tuple[int, Mapping[str, str], bytes]:
+    """Return status, headers and content of the answer."""
+    if decision.outcome == "allowed":
+        return 200, *answered(decision, request.headers, request.traceparent)
+    refusal = refusals.of(decision, request)
+    return envoy_configs.ANSWERED if refusal.status == 200 else refusal.status, refusal.headers, refusal.body
 
 
 def names_pool(target: str) -> bool:
@@ -83,21 +102,6 @@ def joined(fields: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
     return sent
 
 
-async def _body(request: Request, sent: Mapping[str, str]) -> bodies.Body:
-    """Read what the gateway hands over.
-
-    Raises
-    ------
-    HTTPException
-        It does not end in time.
-    """
-    try:
-        content = bytes(await request_bodies.read(request, bodies.LONGEST))
-    except extender_messages.BadRequest:
-        return bodies.TOO_LONG
-    return whole_body(content, request.method, sent)
-
-
 def whole_body(content: bytes, method: str, sent: Mapping[str, str]) -> bodies.Body:
     """Return what a body says that has come whole."""
     known = {name: sent[name] for name in envoy_configs.BODY_HEADERS if name in sent}
@@ -106,30 +110,21 @@ def whole_body(content: bytes, method: str, sent: Mapping[str, str]) -> bodies.B
     return bodies.handed_over(content, method, known)
 
 
-def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body) -> GatewayRequest:
+def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body, content: bytes = b"") -> GatewayRequest:
     """Return what the gateway asks about; `target` is the path as it was sent, which has to name a pool."""
-    _, prefix, namespace, pool, *rest = target.partition("?")[0].split("/", 4)
-    path, doubt = spellings.read("/" + "".join(rest))
-    return GatewayRequest(
-        method=method,
-        host=spellings.host(sent.get("host", "")),
-        path=path,
-        pool="" if "-" in (namespace, pool) else f"{namespace}/{pool}",
-        model=body.model,
-        tool=body.tool,
-        action=body.action,
-        arguments=body.arguments,
-        ambiguous=doubt,
-        unread=body.ambiguous,
-        traceparent=sent.get("traceparent", ""),
-        credentials=Credentials(
-            authorization=sent.get("authorization", ""),
-            forwarded=sent.get("x-forwarded-client-cert", ""),
-            proof=sent.get("dpop", ""),
-            target=(method, sent.get("host", ""), "/" + "".join(rest)),
-            is_described=prefix == envoy_configs.MTLS_PREFIX[1:],
-        ),
+    written, mark, query = target.partition("?")
+    _, prefix, namespace, pool, *rest = written.split("/", 4)
+    path, host = "/" + "".join(rest), sent.get("host", "")
+    credentials = Credentials(
+        authorization=sent.get("authorization", ""),
+        forwarded=sent.get("x-forwarded-client-cert", ""),
+        proof=sent.get("dpop", ""),
+        target=(method, host, path),
+        is_described=prefix == envoy_configs.MTLS_PREFIX[1:],
     )
+    message = client_requests.Message(method, host, path + mark + query, sent, content)
+    named = "" if "-" in (namespace, pool) else f"{namespace}/{pool}"
+    return client_requests.read(message, body, credentials, {}, named, "")
 
 
 async def _answer(send: Send, status: int, fields: Mapping[str, str], content: bytes) -> None:

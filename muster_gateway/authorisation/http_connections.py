@@ -16,16 +16,20 @@ from typing import Any
 import httptools
 import structlog
 
-from muster_gateway.authorisation import bodies, http_checks
+from muster_gateway.authorisation import http_checks
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import STATUS, Decision
 from muster_gateway.endpoints import envoy_configs
+from muster_gateway.policies.gateway_requests import GatewayRequest
 from scheduler.common.http import connection_limits
 
 PREFIX = f" {envoy_configs.HTTP_PREFIX}".encode()
 LONGEST_METHOD = 16
 
-FIRST_LINES = {status: f"HTTP/1.1 {status} {http.HTTPStatus(status).phrase}" for status in (*STATUS.values(), 500)}
+FIRST_LINES = {
+    status: f"HTTP/1.1 {status} {http.HTTPStatus(status).phrase}"
+    for status in (*STATUS.values(), envoy_configs.ANSWERED, 413, 500)
+}
 
 log = structlog.get_logger()
 
@@ -143,21 +147,18 @@ class GatewayConnection(connection_limits.BoundedProtocol):
 
     def _decide(self, request: WholeRequest) -> None:
         self._is_deciding = True
-        policy = self._decider.knowledge.policy
         try:
-            body = bodies.EMPTY
-            if policy is not None and policy.reads_body:
-                body = http_checks.whole_body(request.body, request.method, request.headers)
-            asked = http_checks.read(request.method, request.target, request.headers, body)
-            self._decider.begin(asked, time.time(), lambda decision: self._answer(decision, request, asked.traceparent))
+            asked = http_checks.asked_about(
+                self._decider, request.method, request.target, request.headers, request.body
+            )
+            self._decider.begin(asked, time.time(), lambda decision: self._answer(decision, asked))
         except Exception:
             log.exception("a check failed")
             self._send(500, {}, b"")
 
-    def _answer(self, decision: Decision, request: WholeRequest, traceparent: str) -> None:
-        status = decision.status
+    def _answer(self, decision: Decision, request: GatewayRequest) -> None:
         try:
-            fields, content = http_checks.answered(decision, request.headers, traceparent)
+            status, fields, content = http_checks.response(decision, request)
         except Exception:
             log.exception("a check failed")
             status, fields, content = 500, {}, b""

@@ -42,6 +42,8 @@ class Knowledge:
         None until the first one was read.
     over_budget : mapping of str to float
         Tenants that have used up a budget which refuses, and when its period ends.
+    over_rate : mapping of str to float
+        Tenants that have used more than their tokens per minute, and when they are within the limit again.
     confirmed : dict of str to float
         By topic, until when its state is known to be true; the keeper renews that, unless the API server is away.
     """
@@ -52,6 +54,7 @@ class Knowledge:
     approvals: approvals.Approvals = field(default_factory=approvals.Approvals)
     over_budget: Mapping[str, float] = field(default_factory=dict)
     confirmed: dict[str, float] = field(default_factory=dict)
+    over_rate: Mapping[str, float] = field(default_factory=dict)
 
     def age(self, topic: str, now: float) -> float:
         """Return for how long it is not known whether a topic's state is true: negative while it is, infinity if it never was."""
@@ -60,3 +63,4 @@ class Knowledge:
     def budgets(self, published: Mapping[str, Mapping[str, Any]]) -> None:
         """Take over what is used of the budgets."""
         self.over_budget = {tenant: float(state["until"]) for tenant, state in published.items() if state["refuse"]}
+        self.over_rate = {tenant: float(state.get("limited_until", 0.0)) for tenant, state in published.items()}

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from muster_gateway.workers import approval_files
+from muster_gateway.workers import approval_files, approval_objects
 
 
 @click.command()
@@ -25,3 +25,6 @@ def command(ticket: str, run_folder: Path, by: str, deny: bool, reason: str) -> 
     status = {"state": "Denied" if deny else "Approved", "by": by, "reason": reason}
     item = approval_files.write_answer(run_folder, ticket, status, time.time())
     click.echo(f"{status['state']}: {item['spec']['principal']}: {item['spec']['wants']}")
+    for name in approval_objects.PRIVATE:
+        if name in item["spec"]["request"]:
+            click.echo(f"  {name}: {item['spec']['request'][name]}")

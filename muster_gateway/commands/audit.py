@@ -161,6 +161,8 @@ def summary(record: Mapping[str, Any]) -> str:
     if who := (record.get("principal") or {}).get("id"):
         parts.append(str(who))
     parts += [f"{name} {record[name]}" for name in FIELDS if record.get(name)]
+    if "input_tokens" in record:
+        parts.append(f"{record['input_tokens']} + {record['output_tokens']} tokens")
     for device in record.get("devices") or ():
         parts.append(" ".join(filter(None, (device.get("device"), device.get("uuid")))))
     parts += map(str, record.get("gpus") or ())

@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 
 from muster_gateway.commands import policy_manifests
-from muster_gateway.policies import compiled_policies, policy_examples
+from muster_gateway.policies import compiled_policies, policy_checks, policy_examples
 
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
@@ -18,10 +18,15 @@ def command() -> None:
 
 @command.command()
 @click.argument("policy", type=FILE)
-def check(policy: Path) -> None:
-    """Read a policy and say what is wrong with it."""
-    spec = compiled_policies.read(policy).document.spec
+def check(policy: Path) -> int:
+    """Read a policy and say what is wrong with it, rules that can't mean what they say included."""
+    compiled = compiled_policies.read(policy)
+    if faults := policy_checks.faults(str(policy), compiled):
+        click.echo("\n".join(f"muster-gateway: {fault}" for fault in faults), err=True)
+        return 2
+    spec = compiled.document.spec
     click.echo(f"{policy}: {len(spec.rules)} rules, {len(spec.tenants)} tenants, {len(spec.pools)} pools")
+    return 0
 
 
 @command.command()

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 import prometheus_client
 
-from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, SUBSET
+from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, SUBSET, USAGE
 from muster_gateway.protocols.access_log import access_log_pb2, access_log_pb2_grpc
 
 OUTSIDE_HINT = prometheus_client.Counter(
@@ -22,10 +22,27 @@ UNDECIDED = prometheus_client.Counter(
     "Requests in the gateway's log about which Muster was not asked, or did not answer.",
 )
 
+PERIODIC, POST = 5, 3
+"""Envoy's numbers for an entry about a request that still runs, and for the method."""
+
+GATEWAY_USAGE = "io.envoy.ai_gateway"
+"""Namespace of Envoy AI Gateway's own count of tokens."""
+
+BYTES_PER_TOKEN = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Tokens:
+    """Tokens of a request; `source` is ``usage`` (the answer's), ``gateway`` or ``estimate``."""
+
+    input: int = 0
+    output: int = 0
+    source: str = "usage"
+
 
 @dataclass(frozen=True, slots=True)
 class ServedRequest:
-    """A request that was let pass, and has ended.
+    """A request that was let pass.
 
     Attributes
     ----------
@@ -41,6 +58,14 @@ class ServedRequest:
         It was served by an endpoint that the hint did not allow: an incident.
     traceparent : str
         Of the decision, "" where there is none.
+    is_running : bool
+        It has not ended; `end` is the time of this report.
+    busy : tuple of float, or None
+        From when to when the server had it; None where the gateway does not say.
+    tokens : Tokens or None
+        None where nothing in the gateway counts them.
+    has_hint : bool
+        Whether the hint reached the place where endpoint pickers read it.
     """
 
     decision: str
@@ -52,6 +77,10 @@ class ServedRequest:
     status: int
     is_outside_hint: bool = False
     traceparent: str = ""
+    is_running: bool = False
+    busy: tuple[float, float] | None = None
+    tokens: Tokens | None = Tokens()
+    has_hint: bool = True
 
     @property
     def is_successful(self) -> bool:
@@ -92,7 +121,8 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         common = entry.common_properties
         metadata = common.metadata.filter_metadata
         decision = metadata[AUTHORISATION].fields if AUTHORISATION in metadata else {}
-        if not _text(decision, "decision"):
+        is_running = common.access_log_type == PERIODIC
+        if not is_running and not _text(decision, "decision"):
             UNDECIDED.inc()
         if _text(decision, "outcome") != "allowed":
             continue
@@ -101,17 +131,57 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         start = common.start_time.seconds + common.start_time.nanos / 1e9
         took = common.duration if common.HasField("duration") else common.time_to_last_downstream_tx_byte
         hint = metadata[HINT].fields if HINT in metadata else {}
+        end, pool = start + _seconds(took), _text(decision, "pool")
+        busy = None
+        if common.HasField("time_to_first_upstream_tx_byte"):
+            answered = _seconds(common.time_to_last_upstream_rx_byte) or _seconds(took)
+            busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered)
+        is_hinted = bool(pool and endpoint) and SUBSET in hint and not is_running
         yield ServedRequest(
             decision=_text(decision, "decision"),
             tenant=_text(decision, "tenant"),
-            pool=_text(decision, "pool"),
+            pool=pool,
             endpoint=endpoint,
             start=start,
-            end=start + took.seconds + took.nanos / 1e9,
+            end=end,
             status=entry.response.response_code.value,
-            is_outside_hint=bool(endpoint) and SUBSET in hint and not _allows(hint[SUBSET], endpoint),
+            is_outside_hint=is_hinted and not _allows(hint[SUBSET], endpoint),
             traceparent=_text(decision, "traceparent"),
+            is_running=is_running,
+            busy=busy,
+            # Fetching a stored answer repeats its usage.
+            tokens=_tokens(entry) if entry.request.request_method == POST and not is_running else Tokens(),
+            has_hint=SUBSET in hint,
         )
+
+
+def _seconds(duration: Any) -> float:
+    return float(duration.seconds + duration.nanos / 1e9)
+
+
+def _tokens(entry: access_log_pb2.HTTPAccessLogEntry) -> Tokens | None:
+    """Return the tokens of a request that has ended.
+
+    A client can leave the usage out of a stream, by not asking for it or by hanging up. That must not make it free.
+    """
+    metadata = entry.common_properties.metadata.filter_metadata
+
+    def numbers(namespace: str) -> dict[str, int]:
+        fields = metadata[namespace].fields if namespace in metadata else {}
+        return {name: int(value.number_value) for name, value in fields.items() if 0 < value.number_value < 1e12}
+
+    if own := numbers(GATEWAY_USAGE):
+        output = own.get("llm_output_token", 0)
+        if given := own.get("llm_input_token") or max(0, own.get("llm_total_token", 0) - output):
+            return Tokens(given, output, "gateway")
+    if USAGE not in metadata:
+        return None
+    said = numbers(USAGE)
+    output = said.get("completion") or said.get("output", 0)
+    given = said.get("prompt") or said.get("input") or max(0, said.get("total", 0) - output)
+    if given or output or "chunks" not in said:
+        return Tokens(given, output)
+    return Tokens(entry.request.request_body_bytes // BYTES_PER_TOKEN, said["chunks"], "estimate")
 
 
 def _text(fields: Any, name: str) -> str:

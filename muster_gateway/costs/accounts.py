@@ -3,15 +3,18 @@
 Each model server has its GPUs all the time. While it serves requests they belong to the tenants of these requests, by their
 request-seconds; the rest of the time is idle. Nothing is lost by rounding: what is booked for a server is its GPUs' time.
 
-A request is known when it has ended. So an interval is booked some time after its end, and of a request that takes longer
-only the last part counts.
+A request is known when the gateway reports it. So an interval is booked some time after its end, and a request that takes
+longer has to be reported while it runs, or only its last part counts.
 """
 
 from __future__ import annotations
 
+import itertools
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+
+import msgspec
 
 MICRO = 1_000_000
 GPU_SECOND = 1000 * MICRO
@@ -19,6 +22,10 @@ GPU_SECOND = 1000 * MICRO
 
 IDLE = "(idle)"
 """Stands for the tenant while no request uses a server; no tenant can have this name."""
+
+MOST_SPANS = {"recent": 500, "older": 16}
+"""Separate busy periods that are kept of a server in an interval. Recent intervals keep more, since most requests that other
+Envoys report still have to be merged with them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +38,7 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """A request that has ended, in seconds since 1970; `server` is its pod."""
+    """A request, or a part of it, in seconds since 1970; `server` is its pod."""
 
     server: str
     tenant: str
@@ -48,11 +55,38 @@ class Booking:
     amount: int
 
 
-@dataclass(frozen=True, slots=True)
-class _Interval:
+class Interval(msgspec.Struct, array_like=True):
+    """A time that is not booked yet, in microseconds.
+
+    Attributes
+    ----------
+    busy : dict
+        By server, the disjoint periods in which it had a request, from `start`.
+    weights : dict
+        By server and tenant, the sum of the requests' durations.
+    """
+
     start: int
     end: int
-    servers: Mapping[str, Server]
+    servers: dict[str, Server]
+    busy: dict[str, list[tuple[int, int]]] = {}
+    weights: dict[str, dict[str, int]] = {}
+
+
+class State(msgspec.Struct):
+    """All that accounts remember.
+
+    Attributes
+    ----------
+    last : int or None
+        End of the last interval.
+    uses : list
+        Server, tenant, start and end of what is in no interval yet.
+    """
+
+    last: int | None = None
+    open: list[Interval] = []
+    uses: list[tuple[str, str, int, int]] = []
 
 
 @dataclass(slots=True, eq=False)
@@ -62,19 +96,17 @@ class Accounts:
     Attributes
     ----------
     delay_s : float
-        How long after its end an interval is booked.
+        How long after its end `close` books an interval.
     """
 
     delay_s: float = 60.0
-    _last: int | None = None
-    _open: list[_Interval] = field(default_factory=list)
-    _uses: dict[str, list[tuple[int, int, str]]] = field(default_factory=lambda: defaultdict(list))
+    state: State = field(default_factory=State)
 
     def add(self, use: Use) -> None:
         """Take note of a request."""
         start, end = round(use.start * MICRO), round(use.end * MICRO)
         if end > start:
-            self._uses[use.server].append((start, end, use.tenant))
+            self.state.uses.append((use.server, use.tenant, start, end))
 
     def close(self, now: float, servers: Mapping[str, Server]) -> list[Booking]:
         """End the interval that began with the last call, in which there were these servers, by pod.
@@ -84,42 +116,78 @@ class Accounts:
         list of Booking
             Of all intervals that ended `delay_s` ago, sorted; each pool and tenant once.
         """
-        end = round(now * MICRO)
-        if self._last is not None and end > self._last:
-            self._open.append(_Interval(self._last, end, dict(servers)))
-        self._last = end if self._last is None else max(end, self._last)
-        due = [interval for interval in self._open if interval.end <= end - round(self.delay_s * MICRO)]
-        self._open = self._open[len(due) :]
-        sums: dict[tuple[str, str], int] = defaultdict(int)
-        for interval in due:
-            for name, server in interval.servers.items():
-                for tenant, amount in self._shares(interval, name).items():
-                    sums[server.pool, tenant] += amount * server.gpu_milli
-        if due:
-            self._forget(due[-1].end)
-        return [Booking(pool, tenant, amount) for (pool, tenant), amount in sorted(sums.items()) if amount]
+        self.extend(now, servers)
+        return self.book(now - self.delay_s)
 
-    def _shares(self, interval: _Interval, server: str) -> dict[str, int]:
-        """Return the microseconds of an interval by tenant; they add up to its length."""
-        parts = sorted(
-            (max(start, interval.start), min(end, interval.end), tenant)
-            for start, end, tenant in self._uses.get(server, ())
-            if start < interval.end and end > interval.start
-        )
-        busy, reached = 0, interval.start
-        weights: dict[str, int] = defaultdict(int)
-        for start, end, tenant in parts:
-            weights[tenant] += end - start
-            busy += max(0, end - max(start, reached))
-            reached = max(reached, end)
-        shares = _divided(busy, weights)
-        shares[IDLE] = shares.get(IDLE, 0) + interval.end - interval.start - busy
-        return shares
+    def extend(self, until: float, servers: Mapping[str, Server]) -> None:
+        """Add an interval with these servers, unless there is one up to `until`, and sort the uses into the intervals."""
+        state, end = self.state, round(until * MICRO)
+        if state.last is not None and end > state.last:
+            state.open.append(Interval(state.last, end, dict(servers)))
+        elif state.open and end == state.last:
+            state.open[-1].servers |= servers
+        last = state.last = max(end, state.last or end)
+        for age, interval in enumerate(reversed(state.open)):
+            _add_uses(interval, state.uses, MOST_SPANS["recent" if age < 2 else "older"])
+        state.uses = [
+            (server, tenant, max(start, last), end) for server, tenant, start, end in state.uses if end > last
+        ]
 
-    def _forget(self, until: int) -> None:
-        """Drop the requests that no open interval needs."""
-        kept = {server: [use for use in uses if use[1] > until] for server, uses in self._uses.items()}
-        self._uses = defaultdict(list, {server: uses for server, uses in kept.items() if uses})
+    def book(self, until: float) -> list[Booking]:
+        """Remove the intervals that have ended by `until`, and return their time."""
+        ended = [interval for interval in self.state.open if interval.end <= round(until * MICRO)]
+        del self.state.open[: len(ended)]
+        return bookings(ended)
+
+
+def bookings(intervals: Iterable[Interval]) -> list[Booking]:
+    """Return the time of intervals, sorted; each pool and tenant once."""
+    sums: dict[tuple[str, str], int] = defaultdict(int)
+    for interval in intervals:
+        for name, server in interval.servers.items():
+            busy = sum(end - start for start, end in interval.busy.get(name, ()))
+            for tenant, amount in _divided(busy, interval.weights.get(name, {})).items():
+                sums[server.pool, tenant] += amount * server.gpu_milli
+            sums[server.pool, IDLE] += (interval.end - interval.start - busy) * server.gpu_milli
+    return [Booking(pool, tenant, amount) for (pool, tenant), amount in sorted(sums.items()) if amount]
+
+
+def _add_uses(interval: Interval, uses: Iterable[tuple[str, str, int, int]], most: int) -> None:
+    changed = {server for server, spans in interval.busy.items() if len(spans) > most}
+    for server, tenant, start, end in uses:
+        if start < interval.end and end > interval.start:
+            first, last = max(start, interval.start) - interval.start, min(end, interval.end) - interval.start
+            interval.busy.setdefault(server, []).append((first, last))
+            weights = interval.weights.setdefault(server, {})
+            weights[tenant] = weights.get(tenant, 0) + last - first
+            changed.add(server)
+    for server in changed:
+        interval.busy[server] = _fewer(_union(interval.busy[server]), most)
+
+
+def _union(spans: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    merged: list[tuple[int, int]] = []
+    for start, end in sorted(spans):
+        if merged and start <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(end, merged[-1][1]))
+        else:
+            merged.append((start, end))
+    return merged
+
+
+def _fewer(spans: list[tuple[int, int]], most: int) -> list[tuple[int, int]]:
+    """Return at most so many spans with the same total length: those behind the shortest gaps move up.
+
+    Examples
+    --------
+    >>> _fewer([(0, 2), (3, 5), (20, 21)], 2)
+    [(0, 4), (20, 21)]
+    """
+    if len(spans) <= most:
+        return spans
+    by_gap = sorted(range(1, len(spans)), key=lambda at: spans[at - 1][1] - spans[at][0])
+    groups = (spans[first:last] for first, last in itertools.pairwise([0, *sorted(by_gap[: most - 1]), len(spans)]))
+    return [(group[0][0], group[0][0] + sum(end - start for start, end in group)) for group in groups]
 
 
 def _divided(amount: int, weights: Mapping[str, int]) -> dict[str, int]:

@@ -1,6 +1,6 @@
 """What tenants have used of their budgets, kept by day, so that a changed period finds its past.
 
-The file has version 1::
+They are part of the ledger. Release f5088670 had a file for each replica, which is imported once::
 
     {"version": 1, "days": {"2026-12-23": {"research": 7200000000000}}}
 
@@ -10,7 +10,7 @@ Amounts are thousandths of a GPU times microseconds, as in `accounts`. Days are 
 from __future__ import annotations
 
 import datetime
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -37,9 +37,10 @@ class _File(msgspec.Struct):
 
 @dataclass(slots=True, eq=False)
 class Budgets:
-    """Use of GPUs by day and tenant."""
+    """Use of GPUs and of tokens, by day and tenant."""
 
     days: dict[str, dict[str, int]] = field(default_factory=dict)
+    tokens: dict[str, dict[str, int]] = field(default_factory=dict)
 
     @classmethod
     def read(cls, path: Path) -> Budgets:
@@ -71,10 +72,18 @@ class Budgets:
         oldest = (today - datetime.timedelta(days=KEPT_DAYS)).isoformat()
         self.days = {day: amounts for day, amounts in self.days.items() if day >= oldest}
 
+    def add_tokens(self, tokens: Mapping[str, int], now: float) -> None:
+        """Add the tokens that tenants have used by `now`."""
+        for tenant, count in tokens.items():
+            day = self.tokens.setdefault(_day(now).isoformat(), {})
+            day[tenant] = day.get(tenant, 0) + count
+        oldest = (_day(now) - datetime.timedelta(days=KEPT_DAYS)).isoformat()
+        for name in [name for name in self.tokens if name < oldest]:
+            del self.tokens[name]
+
     def used_gpu_hours(self, tenant: str, period: str, now: float) -> float:
         """Return what a tenant has used since the period of `now` began."""
-        first = _begin(period, _day(now)).isoformat()
-        return sum(amounts.get(tenant, 0) for day, amounts in self.days.items() if day >= first) / GPU_HOUR
+        return _used(self.days, tenant, period, now) / GPU_HOUR
 
     def view(self, tenants: Iterable[policy_documents.Tenant], now: float, replicas: int = 1) -> dict[str, Any]:
         """Return what is published as topic ``budgets``: by tenant its use, and whether and until when requests are refused.
@@ -82,21 +91,29 @@ class Budgets:
         Parameters
         ----------
         replicas : int
-            Each of them sees its part of the requests, and gives out its part of a budget.
+            For a use that is only one of so many equal parts of the whole.
         """
         states = {}
         for tenant in tenants:
             if tenant.budget is None:
                 continue
             budget = tenant.budget
-            used, whole = self.used_gpu_hours(tenant.name, budget.period, now), budget.gpu_hours / replicas
-            states[tenant.name] = {
-                "used_gpu_hours": used,
-                "gpu_hours": whole,
-                "until": period_end(budget.period, now),
-                "refuse": budget.over == "refuse" and used >= whole,
+            amounts = {
+                "gpu_hours": (self.used_gpu_hours(tenant.name, budget.period, now), budget.gpu_hours),
+                "tokens": (_used(self.tokens, tenant.name, budget.period, now), budget.tokens),
             }
+            state: dict[str, Any] = {"until": period_end(budget.period, now), "refuse": False}
+            for unit, (used, whole) in amounts.items():
+                if whole is not None:
+                    state |= {f"used_{unit}": used, unit: whole / replicas}
+                    state["refuse"] |= budget.over == "refuse" and used >= whole / replicas
+            states[tenant.name] = state
         return states
+
+
+def _used(days: Mapping[str, Mapping[str, int]], tenant: str, period: str, now: float) -> int:
+    first = _begin(period, _day(now)).isoformat()
+    return sum(amounts.get(tenant, 0) for day, amounts in days.items() if day >= first)
 
 
 def period_end(period: str, now: float) -> float:

@@ -1,23 +1,33 @@
-"""Books GPU-seconds for all workers of a replica: as metrics, and against the tenants' budgets."""
+"""This replica's side of the accounts: it adds what its workers hear to the shared ledger, and tells them who is over budget."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 import socket
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import orjson
 import prometheus_client
+import structlog
 
-from muster_gateway.costs import accounts, budgets, served_requests
+from muster_gateway.costs import account_metrics, accounts, budgets, ledger_stores, ledgers, served_requests
 from muster_gateway.policies.policy_documents import PolicySpec
+from scheduler.common.apiserver import errors
 
-INTERVAL_S = 10.0
+INTERVAL_S = ledgers.INTERVAL_S
+EXCHANGE_S = 2.0
+ANSWER_S = 10.0
+ATTEMPTS = 5
+MOST = 500_000
+"""Uses that wait while the ledger can't be written."""
+
+log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
@@ -26,10 +36,16 @@ class GpuAccounts:
 
     Attributes
     ----------
-    endpoints : mapping
-        The published view of the pools' endpoints.
+    file : Path
+        Budgets of release f5088670. Without a usable `store`, the ledger lies beside it.
     publish : callable
         Gets topic ``budgets`` and when it was true.
+    replicas : int
+        How many there should be; only for warnings.
+    endpoints : mapping
+        The published view of the pools' endpoints.
+    writer : str
+        Name of this replica in the ledger.
     """
 
     registry: prometheus_client.CollectorRegistry
@@ -37,88 +53,130 @@ class GpuAccounts:
     publish: Callable[[Mapping[str, Any], float], None]
     replicas: int = 1
     endpoints: Mapping[str, Any] = field(default_factory=lambda: {"pools": {}})
-    _accounts: accounts.Accounts = field(default_factory=accounts.Accounts)
-    _budgets: budgets.Budgets = field(init=False)
-    _seconds: prometheus_client.Counter = field(init=False)
-    _cost: prometheus_client.Counter = field(init=False)
-    _successful: prometheus_client.Counter = field(init=False)
-    _used: prometheus_client.Gauge = field(init=False)
-    _allowed: prometheus_client.Gauge = field(init=False)
+    delay_s: float = 60.0
+    writer: str = "only"
+    store: ledger_stores.Store | None = None
+    _metrics: account_metrics.AccountMetrics = field(init=False)
+    _own: ledger_stores.File = field(init=False)
+    _former: budgets.Budgets = field(init=False)
+    _heard: ledgers.Batch = field(default_factory=ledgers.Batch)
+    _sent: ledgers.Batch | None = None  # in a write that is not confirmed
+    _charged: list[accounts.Booking] = field(default_factory=list)  # by that write
+    _known: bytes = b""
+    _exchanged: float | None = None
+    _limits_tokens: frozenset[str] = frozenset()
+    _problem: str = ""
 
     def __post_init__(self) -> None:
-        self._budgets = budgets.Budgets.read(self.file)
-        labels = ["tenant", "pool"]
-        self._seconds = prometheus_client.Counter(
-            "muster_gateway_gpu_seconds",
-            "GPU-seconds of pools by the tenant whose requests used them; without a tenant, of nobody.",
-            labels,
-            registry=self.registry,
-        )
-        self._cost = prometheus_client.Counter(
-            "muster_gateway_cost",
-            "Cost of these GPU-seconds by the policy's gpuHourCost.",
-            labels,
-            registry=self.registry,
-        )
-        self._successful = prometheus_client.Counter(
-            "muster_gateway_successful_requests", "Requests that a server has answered.", labels, registry=self.registry
-        )
-        budget = ["tenant", "over"]
-        self._used = prometheus_client.Gauge(
-            "muster_gateway_budget_used_gpu_hours",
-            "GPU-hours of the present period that a tenant with a budget has used; `over` is what happens beyond the budget.",
-            budget,
-            registry=self.registry,
-        )
-        self._allowed = prometheus_client.Gauge(
-            "muster_gateway_budget_gpu_hours",
-            "This replica's part of a tenant's budget in GPU-hours.",
-            budget,
-            registry=self.registry,
-        )
+        self._metrics = account_metrics.AccountMetrics(self.registry)
+        self._own = ledger_stores.File(self.file.with_name("accounts"))
+        self._former = budgets.Budgets.read(self.file)
 
     async def run(self, folder: Path, spec: Callable[[], PolicySpec]) -> None:
-        """Listen to the workers and close the accounts again and again, until cancelled."""
+        """Listen to the workers and exchange the accounts again and again, until cancelled."""
         path = folder / served_requests.SOCKET
         path.unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         listener.bind(str(path))
         listener.setblocking(False)
-        transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
-            lambda: _Uses(self.used), sock=listener
-        )
+        transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Uses(self), sock=listener)
         with contextlib.closing(transport):
-            while True:
-                self.close(time.time(), spec())
-                await asyncio.sleep(INTERVAL_S)
+            try:
+                while True:
+                    await self.exchange(time.time(), spec())
+                    await asyncio.sleep(EXCHANGE_S)
+            finally:
+                if not self._heard.is_empty:  # a replica that is stopped hands over what it has heard
+                    await self.exchange(time.time(), spec())
 
-    def used(self, uses: list[tuple[str, str, str, float, float, bool]]) -> None:
-        """Take note of requests that have ended."""
-        for server, tenant, pool, start, end, is_successful in uses:
-            if server:
-                self._accounts.add(accounts.Use(server, tenant, start, end))
-            if is_successful:
-                self._successful.labels(tenant, pool).inc()
+    def allowed(self, pools: Iterable[str]) -> None:
+        """Take note of the pools to which requests were allowed."""
+        self._heard.allowed.update(pools)
+
+    def used(self, uses: Iterable[Sequence[Any]]) -> None:
+        """Take note of requests; each has the fields of `served_requests.Report`."""
+        for report in (served_requests.Report(*use) for use in uses):
+            self._metrics.served(report, report.tenant in self._limits_tokens)
+            self._heard.reported.add(report.pool)
+            if tokens := report.input_tokens + report.output_tokens:
+                self._heard.tokens[report.tenant] += tokens
+            if report.server and len(self._heard.uses) < MOST:
+                self._heard.uses.append(accounts.Use(report.server, report.tenant, report.start, report.end))
 
     def close(self, now: float, spec: PolicySpec) -> None:
-        """Book what was used, and say whose budget is used up."""
-        bookings = self._accounts.close(now, self._servers())
-        prices = {pool.name: pool.gpu_hour_cost for pool in spec.pools}
-        for booking in bookings:
-            seconds = booking.amount / accounts.GPU_SECOND
-            self._seconds.labels(booking.tenant, booking.pool).inc(seconds)
-            if price := prices.get(booking.pool, 0.0):
-                self._cost.labels(booking.tenant, booking.pool).inc(seconds / 3600 * price)
-        self._budgets.add(bookings, now)
-        if bookings:
-            self._budgets.write(self.file)
-        view = self._budgets.view(spec.tenants, now, self.replicas)
+        """Book what was used in the ledger on this replica's disk, and say whose budget is used up."""
+        changed = self._changed(self._own.load(), now, spec)
+        if changed is not None and self._own.save(changed):
+            self._confirm(changed, spec)
+        self._show(now, spec)
+
+    async def exchange(self, now: float, spec: PolicySpec) -> None:
+        """Book what was used in the shared ledger, and say whose budget is used up, also if the ledger is out of reach."""
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                try:
+                    if await self._write(self.store or self._own, now, spec):
+                        self._exchanged, self._problem = now, ""
+                except ledger_stores.Unusable as error:
+                    self._warn("this replica counts by itself, so accounts are right only with one replica", error)
+                    await self._write(self._own, now, spec)
+        except (*errors.FAILED, ValueError) as error:
+            self._warn("the ledger can't be updated; until it can, budgets see only this replica's new use", error)
+        self._show(now, spec)
+
+    async def _write(self, store: ledger_stores.Store, now: float, spec: PolicySpec) -> bool:
+        """Return whether the ledger is up to date; False if other replicas were first each time."""
+        for _ in range(ATTEMPTS):
+            changed = self._changed(await store.read(), now, spec)
+            if changed is None:
+                return True
+            if await store.write(changed):
+                self._confirm(changed, spec)
+                return True
+        return False
+
+    def _changed(self, data: bytes, now: float, spec: PolicySpec) -> bytes | None:
+        """Return a stored ledger with what this replica has to add, None if that is nothing."""
+        ledger = ledgers.decode(data)
+        self._known = data
+        last_batch, written = ledger.writers.get(self.writer, ("", float("-inf")))
+        if self._sent is not None and self._sent.name == last_batch:  # only the answer to the write was lost
+            self._confirm(data, spec)
+        if self._sent is None:
+            if self._heard.is_empty and now - written < INTERVAL_S:
+                return None
+            self._sent, self._heard = self._heard, ledgers.Batch()
+            self._sent.name = secrets.token_hex(8)
+        ledger.import_days(self.writer, self._former.days)
+        ledger.add(self._sent, self._servers(), spec.tenants, now)
+        ledger.sign(self.writer, self._sent.name, now)
+        self._charged = ledger.charge(now - self.delay_s, now) if now >= ledger.charge_from else []
+        while len(changed := ledgers.encode(ledger)) > ledgers.LARGEST and len(ledger.gpu_time.open) > 1:
+            self._charged += ledger.charge(ledger.gpu_time.open[0].end / accounts.MICRO, now)  # early, but not never
+        return changed
+
+    def _confirm(self, data: bytes, spec: PolicySpec) -> None:
+        self._metrics.charged(self._charged, spec)
+        self._known, self._sent, self._charged = data, None, []
+
+    def _show(self, now: float, spec: PolicySpec) -> None:
+        """Publish the last known ledger, with what it still lacks of this replica."""
+        ledger = ledgers.decode(self._known)
+        for batch in (self._sent, self._heard):
+            if batch is not None and not batch.is_empty:
+                ledger.add(batch, self._servers(), spec.tenants, now)
+        view = ledger.view(spec.tenants, now)
         self.publish(view, now)
-        for gauge, name in ((self._used, "used_gpu_hours"), (self._allowed, "gpu_hours")):
-            gauge.clear()  # tenants and their budgets come and go with the policy
-            for tenant in spec.tenants:
-                if tenant.budget is not None:
-                    gauge.labels(tenant.name, tenant.budget.over).set(view[tenant.name][name])
+        self._limits_tokens = frozenset(tenant.name for tenant in spec.tenants if tenant.limits_tokens)
+        self._exchanged = now if self._exchanged is None else self._exchanged
+        self._metrics.budgets(view, spec, ledger.replicas(now))
+        self._metrics.health(ledger.unreported, self._exchanged, now)
+
+    def _warn(self, message: str, error: Exception) -> None:
+        problem = str(error) or type(error).__name__
+        if problem != self._problem:
+            self._problem = problem
+            log.warning(message, problem=problem, replicas=self.replicas)
 
     def _servers(self) -> dict[str, accounts.Server]:
         """Return the pods of all pools with their GPUs; a pod that several pools have counts for the first."""
@@ -133,8 +191,12 @@ class GpuAccounts:
 class _Uses(asyncio.DatagramProtocol):
     """Reads what the workers send."""
 
-    def __init__(self, used: Callable[[list[Any]], None]) -> None:
-        self._used = used
+    def __init__(self, owner: GpuAccounts) -> None:
+        self._owner = owner
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
-        self._used(orjson.loads(data))
+        message = orjson.loads(data)
+        if isinstance(message, dict):
+            self._owner.allowed(message["allowed"])
+        else:
+            self._owner.used(message)

@@ -11,7 +11,7 @@ import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import orjson
 import structlog
@@ -32,6 +32,21 @@ MOST = 100_000
 log = structlog.get_logger()
 
 
+class Report(NamedTuple):
+    """What a worker tells the keeper of a request; `missing` is what the gateway's configuration has lost."""
+
+    server: str
+    tenant: str
+    pool: str
+    start: float
+    end: float
+    is_successful: bool
+    input_tokens: int = 0
+    output_tokens: int = 0
+    source: str = ""
+    missing: Sequence[str] = ()
+
+
 @dataclass(slots=True, eq=False)
 class ServedRequests:
     """The worker's side."""
@@ -43,17 +58,28 @@ class ServedRequests:
     _uses: list[tuple[Any, ...]] = field(default_factory=list)
     _flush: asyncio.TimerHandle | None = None
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
+    _allowed: set[str] = field(default_factory=set)
+    _running: dict[str, float] = field(default_factory=dict)  # by decision, until when its use was handed over
 
     def __post_init__(self) -> None:
         self._socket.setblocking(False)
 
+    def allowed(self, pool: str) -> None:
+        """Take note that a request was allowed, so that the keeper expects to hear of it."""
+        self._allowed.add(pool)
+        self._send_soon()
+
     def served(self, requests: Iterable[access_logs.ServedRequest]) -> None:
-        """Take note of requests that have ended."""
+        """Take note of requests that the access log reports."""
         known, records = self.hints(), []
         for request in requests:
             if not request.decision:
                 continue  # the gateway refused it before it asked us
             endpoint = (known.endpoint(request.endpoint) if known else None) or UNKNOWN
+            if len(self._uses) < MOST:
+                self._uses.append(self._use(request, endpoint))
+            if request.is_running:
+                continue
             if request.is_outside_hint:
                 log.warning(
                     "served by an endpoint that the hint did not allow",
@@ -61,14 +87,32 @@ class ServedRequests:
                     endpoint=request.endpoint,
                 )
             records.append(_record(request, endpoint))
-            if len(self._uses) < MOST:
-                start, end = request.start, request.end
-                self._uses.append((endpoint.uid, request.tenant, request.pool, start, end, request.is_successful))
+        self._send_soon()
         if not records:
             return
         task = asyncio.create_task(self._write(records))
         self._tasks.add(task)  # the loop itself keeps no reference
         task.add_done_callback(self._tasks.discard)
+
+    def _use(self, request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> tuple[Any, ...]:
+        """Return the fields of a `Report`, for the part of a request that is new."""
+        start, end = request.busy or (request.start, request.end)
+        start = self._running.pop(request.decision, start)
+        if request.is_running:
+            if len(self._running) >= MOST:  # their ends went to another worker
+                self._running.clear()
+            self._running[request.decision] = end
+        is_successful, tokens = request.is_successful and not request.is_running, request.tokens or access_logs.Tokens()
+        absent = {
+            "pool": endpoint is not UNKNOWN and not request.pool,
+            "hint": request.pool and not request.has_hint,
+            "tokens": request.tokens is None,
+        }
+        missing = [name for name, is_absent in absent.items() if is_absent and is_successful]
+        counted = (tokens.input, tokens.output, tokens.source, missing)
+        return endpoint.uid, request.tenant, request.pool, start, end, is_successful, *counted
+
+    def _send_soon(self) -> None:
         if self._flush is None:
             self._flush = asyncio.get_running_loop().call_later(FLUSH_S, self._send)
 
@@ -76,6 +120,9 @@ class ServedRequests:
         """Hand over what waits; the keeper may be starting, or busy for a moment."""
         self._flush = None
         try:
+            if self._allowed:
+                self._socket.sendto(orjson.dumps({"allowed": list(self._allowed)}), str(self.keeper))
+                self._allowed.clear()
             while self._uses:
                 self._socket.sendto(orjson.dumps(self._uses[:TOGETHER]), str(self.keeper))
                 del self._uses[:TOGETHER]
@@ -91,7 +138,12 @@ class ServedRequests:
 
 
 def _record(request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> dict[str, Any]:
+    tokens = request.tokens
+    counted = {}
+    if tokens and (tokens.input or tokens.output):
+        counted = {"input_tokens": tokens.input, "output_tokens": tokens.output, "tokens_from": tokens.source}
     return {
+        **counted,
         "time": request.end,
         "decision": request.decision,
         "hook": "served",

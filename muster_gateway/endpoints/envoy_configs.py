@@ -8,6 +8,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from importlib import resources
 from pathlib import PurePath
 from typing import Any, Literal
 
@@ -19,16 +20,20 @@ AUTHORISATION = "envoy.filters.http.ext_authz"
 VERIFIED = "envoy.filters.http.jwt_authn"
 """Namespace of the claims of a token that Envoy has verified itself."""
 
+USAGE = "muster.usage"
+"""Namespace of the tokens that `token_usage.lua` has seen in an answer."""
+
 HINT = "envoy.lb.subset_hint"
 SUBSET = "x-gateway-destination-endpoint-subset"
 PICKED = "x-gateway-destination-endpoint"
+SERVED = "x-gateway-destination-endpoint-served"
 LOAD_BALANCER = "envoy.lb"
 ENDPOINTS_HEADER, DECISION_HEADER = "x-muster-endpoints", "x-muster-decision"
 
 LENGTH_HEADER = "x-muster-length"
 """Over HTTP: how long the client says that its body is. The header ``content-length`` is about what Envoy sends there."""
 
-BODY_HEADERS = ("x-envoy-auth-partial-body", "content-type", "upgrade")
+BODY_HEADERS = ("x-envoy-auth-partial-body", "content-type", "content-encoding", "upgrade")
 """What Muster has to know of a request beside its body, to rely on it."""
 
 STEERING = ("x-muster-", "x-gateway-", "x-llm-d-", "x-slo-")
@@ -42,8 +47,29 @@ PICKER_TEST_ANSWERS = ("x-conformance-test-served-endpoint", "x-went-into-resp-h
 HTTP_PREFIX, MTLS_PREFIX = "/authorise", "/authorise-mtls"
 """Where Muster answers over HTTP; under the second one it believes what the gateway says of client certificates."""
 
+RESOURCE_METADATA = "/.well-known/oauth-protected-resource"
+
+ANSWERED = 203
+"""Over HTTP, 200 lets a request pass. So Muster sends its own documents with this status, and Envoy turns it into 200."""
+
 BUFFER_BYTES = 1 << 20
 """As much of a body Envoy keeps unless the listener says otherwise; it refuses more with 413."""
+
+BODY_BYTES = 16 << 20
+"""Enough for several pictures, or a quarter of an hour of MP3."""
+
+OPEN_REQUESTS = 100_000
+"""For circuit breakers. Envoy's 1,024 are few where each request lasts for many seconds."""
+
+BREAKERS = ("max_connections", "max_pending_requests", "max_requests")
+
+IDLE_S = 3600
+"""A plain answer sends nothing until it is whole. Envoy gives up after 300 s, OpenAI's clients after 600 s."""
+
+REPORT_S = 5
+"""How often Envoy reports a request that still runs."""
+
+MCP_PATH = "/mcp"
 
 Address = tuple[str, int]
 Value = dict[str, Any]
@@ -51,11 +77,21 @@ Value = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class ClientCertificates:
-    """Mutual TLS with clients: PEM files, which are read again when something in their folder is moved."""
+    """TLS with clients, mutual if there is a `client_ca`: PEM files, read again when something in their folder is moved."""
 
     certificate: str
     key: str
     client_ca: str
+
+
+@dataclass(frozen=True, slots=True)
+class MusterTls:
+    """TLS with Muster: the PEM file of its CA, the name in its certificate, and Envoy's own files if Muster asks for them."""
+
+    ca: str
+    name: str
+    certificate: str = ""
+    key: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +112,7 @@ class Gateway:
     picker : Address or None
         Without one, Envoy takes the servers in turn.
     pool : str
-        Namespace and name of the InferencePool.
+        Namespace and name of the InferencePool; "" for servers that are in none.
     hint : str
         ``header``: the authorisation's answer holds it, which costs least. ``ext_proc``: for pools of more than about 300
         endpoints, whose list is too long for a header.
@@ -86,6 +122,10 @@ class Gateway:
         For one line of JSON for each request; "" for none.
     collector : Address or None
         Where Envoy sends spans of its own (OTLP over HTTP).
+    picker_tls : bool
+        The picker serves TLS with a certificate that it has signed itself, as pickers do by default.
+    mcp_servers : tuple of Address
+        Get the requests for `MCP_PATH`.
     """
 
     listener: Address
@@ -95,11 +135,19 @@ class Gateway:
     picker: Address | None = None
     pool: str = "default/agents"
     hint: Literal["header", "ext_proc"] = "header"
-    body_bytes: int = BUFFER_BYTES
+    body_bytes: int = BODY_BYTES
     log_file: str = ""
     tls: ClientCertificates | None = None
     collector: Address | None = None
     admin_port: int = 0
+    muster_tls: MusterTls | None = None
+    picker_tls: bool = False
+    mcp_servers: tuple[Address, ...] = ()
+
+    @property
+    def verifies_clients(self) -> bool:
+        """Return whether clients have to show certificates."""
+        return self.tls is not None and bool(self.tls.client_ca)
 
 
 def bootstrap(gateway: Gateway) -> Value:
@@ -113,9 +161,16 @@ def bootstrap(gateway: Gateway) -> Value:
     clusters = [_cluster("models", gateway.servers), _cluster("muster", gateway.workers, is_grpc=True)]
     if gateway.over_http:
         clusters.append(_cluster("muster-http", gateway.over_http))
+    if gateway.muster_tls is not None:
+        for cluster, protocol in zip(clusters[1:], ("h2", "http/1.1"), strict=False):
+            cluster["transport_socket"] = _muster_tls(gateway.muster_tls, protocol)
     if gateway.picker is not None:
         clusters[0]["load_balancing_policy"] = _picked_host()
         clusters.append(_cluster("picker", [gateway.picker], is_grpc=True))
+        if gateway.picker_tls:
+            clusters[-1]["transport_socket"] = _upstream_tls({"alpn_protocols": ["h2"]})
+    if gateway.mcp_servers:
+        clusters.append(_cluster("mcp", gateway.mcp_servers) | {"lb_policy": "RING_HASH"})
     if gateway.collector is not None:
         clusters.append(_cluster("collector", [gateway.collector]))
     whole: Value = {"static_resources": {"listeners": [listener], "clusters": clusters}}
@@ -126,34 +181,63 @@ def bootstrap(gateway: Gateway) -> Value:
 
 def _connections(gateway: Gateway) -> Value:
     options: Value = {"headers_with_underscores_action": "DROP_HEADER"}
-    if gateway.tls is not None:
+    certificates: Value = {"forward_client_cert_details": "SANITIZE"}
+    if gateway.verifies_clients:
         options["max_connection_duration"] = "3600s"
-    route = {
-        "match": {"prefix": "/"},
-        "route": {"cluster": "models", "timeout": "0s"},
-        "typed_per_filter_config": {
-            "authorisation": {
-                "@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthzPerRoute",
-                "check_settings": {"context_extensions": {"pool": gateway.pool, "hint": gateway.hint}},
-            }
-        },
-    }
+        details = {"uri": True, "cert": bool(gateway.over_http)}
+        certificates = {"forward_client_cert_details": "SANITIZE_SET", "set_current_client_cert_details": details}
+    filters = {name: config for name, config in _filters(gateway).items() if config is not None}
+    routes = [_route(gateway, {"prefix": "/"}, "models", gateway.pool)]
+    if gateway.mcp_servers:
+        routes.insert(0, _mcp_route(gateway, filters))
     return {
         "@type": f"{TYPES}.filters.network.http_connection_manager.v3.HttpConnectionManager",
         "stat_prefix": "clients",
         "normalize_path": True,
         "merge_slashes": True,
-        "path_with_escaped_slashes_action": "REJECT_REQUEST",
-        "forward_client_cert_details": "SANITIZE_SET" if gateway.tls else "SANITIZE",
-        **({"set_current_client_cert_details": {"uri": True, "cert": bool(gateway.over_http)}} if gateway.tls else {}),
+        "path_with_escaped_slashes_action": "KEEP_UNCHANGED",  # Muster allows them in names of models, and explains others
+        "stream_idle_timeout": f"{IDLE_S}s",
+        **certificates,
         "common_http_protocol_options": options,
         **({"tracing": _spans(gateway.collector)} if gateway.collector else {}),
+        **({"local_reply_config": _own_answers()} if gateway.over_http else {}),
         "access_log": list(_logs(gateway)),
-        "http_filters": [
-            {"name": name, "typed_config": config} for name, config in _filters(gateway).items() if config is not None
-        ],
-        "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]},
+        "access_log_options": {"access_log_flush_interval": f"{REPORT_S}s"},
+        "http_filters": [{"name": name, "typed_config": config} for name, config in filters.items()],
+        "route_config": {"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": routes}]},
     }
+
+
+def _route(gateway: Gateway, match: Value, cluster: str, pool: str) -> Value:
+    settings: Value = {"context_extensions": {"pool": pool, "hint": gateway.hint} if pool else {}}
+    if gateway.over_http and pool != gateway.pool:
+        settings["http_service"] = _asked_over_http(gateway, pool)["http_service"]
+    asked = {"@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthzPerRoute", "check_settings": settings}
+    return {
+        "match": match,
+        "route": {"cluster": cluster, "timeout": "0s"},
+        "typed_per_filter_config": {"authorisation": asked},
+    }
+
+
+def _mcp_route(gateway: Gateway, filters: Iterable[str]) -> Value:
+    route = _route(gateway, {"path_separated_prefix": MCP_PATH}, "mcp", "")
+    route["route"]["hash_policy"] = [{"header": {"header_name": "x-muster-principal"}}]  # a session stays on its server
+    for name in (name for name in filters if name in ("hint", "picker")):
+        disabled = {"@type": "type.googleapis.com/envoy.config.route.v3.FilterConfig", "disabled": True}
+        route["typed_per_filter_config"][name] = disabled
+    return route
+
+
+def _own_answers() -> Value:
+    status = {"op": "EQ", "value": {"default_value": ANSWERED, "runtime_key": "muster.answered"}}
+    return {"mappers": [{"filter": {"status_code_filter": {"comparison": status}}, "status_code": 200}]}
+
+
+def token_filter() -> Value:
+    """Return the filter that notes the tokens of each answer. Envoy's own filter for JSON would buffer whole answers."""
+    script = resources.files(__package__).joinpath("token_usage.lua").read_text()
+    return {"@type": f"{TYPES}.filters.http.lua.v3.Lua", "default_source_code": {"inline_string": script}}
 
 
 def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
@@ -161,7 +245,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
     removed: list[Value] = [{"remove_on_match": {"key_matcher": {"prefix": prefix}}} for prefix in STEERING]
     answers = [{"remove": name} for name in PICKER_TEST_ANSWERS]
     length = {"header": {"key": LENGTH_HEADER, "value": "%REQ(CONTENT-LENGTH)%"}}
-    by_stream = gateway.hint == "ext_proc"
+    hint = _hint_by_stream() if gateway.hint == "ext_proc" else _hint_by_header()
     return {
         "strip": {
             "@type": f"{TYPES}.filters.http.header_mutation.v3.HeaderMutation",
@@ -178,11 +262,11 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
             "@type": f"{TYPES}.filters.http.ext_authz.v3.ExtAuthz",
             "transport_api_version": "V3",
             **(
-                _asked_over_http(gateway)
+                _asked_over_http(gateway, gateway.pool)
                 if gateway.over_http
                 else {"grpc_service": _service("muster", _patience(gateway))}
             ),
-            **({"include_peer_certificate": True} if gateway.tls else {}),  # only it shows a second URI
+            **({"include_peer_certificate": True} if gateway.verifies_clients else {}),  # only it shows a second URI
             "failure_mode_allow": False,
             "status_on_error": {"code": "ServiceUnavailable"},
             "with_request_body": {
@@ -191,8 +275,9 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
                 "pack_as_bytes": True,
             },
         },
-        "hint": _hint_by_stream() if by_stream else _hint_by_header(),  # also keeps the list from the servers
+        "hint": hint if gateway.pool else None,  # also keeps the list from the servers
         "picker": None if gateway.picker is None else _picker(),
+        "tokens": token_filter(),
         "router": {"@type": f"{TYPES}.filters.http.router.v3.Router"},
     }
 
@@ -202,15 +287,15 @@ def _patience(gateway: Gateway) -> str:
     return f"{1 + gateway.body_bytes // (4 << 20)}s"
 
 
-def _asked_over_http(gateway: Gateway) -> Value:
+def _asked_over_http(gateway: Gateway, pool: str) -> Value:
     """Return the service in its HTTP form: the path names the pool, and headers of the answer become headers and metadata."""
     ours = {"patterns": [{"prefix": prefix, "ignore_case": True} for prefix in STEERING]}
-    seen = ("x-forwarded-client-cert", "dpop", "traceparent", *BODY_HEADERS, LENGTH_HEADER)
     return {
-        "allowed_headers": {"patterns": [{"exact": name, "ignore_case": True} for name in seen]},
+        "allowed_headers": {"patterns": [{"safe_regex": {"regex": ".+"}}]},  # a ticket covers them all
+        "disallowed_headers": {"patterns": [{"exact": "connection"}]},
         "http_service": {
             "server_uri": {"uri": "http://muster", "cluster": "muster-http", "timeout": _patience(gateway)},
-            "path_prefix": f"{MTLS_PREFIX if gateway.tls else HTTP_PREFIX}/{gateway.pool}",
+            "path_prefix": f"{MTLS_PREFIX if gateway.verifies_clients else HTTP_PREFIX}/{pool or '-/-'}",
             "authorization_response": {
                 "allowed_upstream_headers": ours,
                 "allowed_client_headers_on_success": {"patterns": [{"exact": DECISION_HEADER}]},
@@ -297,6 +382,7 @@ def _logs(gateway: Gateway) -> Iterable[Value]:
         }
         yield {
             "name": "file",
+            "filter": {"log_type_filter": {"types": ["DownstreamEnd"]}},
             "typed_config": {
                 "@type": f"{TYPES}.access_loggers.file.v3.FileAccessLog",
                 "path": gateway.log_file,
@@ -323,20 +409,32 @@ def _client_tls(tls: ClientCertificates) -> Value:
         "private_key": {"filename": tls.key},
         "watched_directory": {"path": folder},
     }
+    common: Value = {"tls_certificates": [certificate]}
+    if tls.client_ca:
+        common["validation_context"] = {"trusted_ca": {"filename": tls.client_ca}, "watched_directory": {"path": roots}}
+    context = {"require_client_certificate": bool(tls.client_ca), "common_tls_context": common}
     return {
         "name": "tls",
-        "typed_config": {
-            "@type": f"{TYPES}.transport_sockets.tls.v3.DownstreamTlsContext",
-            "require_client_certificate": True,
-            "common_tls_context": {
-                "tls_certificates": [certificate],
-                "validation_context": {
-                    "trusted_ca": {"filename": tls.client_ca},
-                    "watched_directory": {"path": roots},
-                },
-            },
-        },
+        "typed_config": {"@type": f"{TYPES}.transport_sockets.tls.v3.DownstreamTlsContext", **context},
     }
+
+
+def _muster_tls(tls: MusterTls, protocol: str) -> Value:
+    named = [{"san_type": "DNS", "matcher": {"exact": tls.name}}]
+    common: Value = {
+        "alpn_protocols": [protocol],
+        "tls_params": {"tls_maximum_protocol_version": "TLSv1_3"},  # which Muster demands with client certificates
+        "validation_context": {"trusted_ca": {"filename": tls.ca}, "match_typed_subject_alt_names": named},
+    }
+    if tls.certificate:
+        files = {"certificate_chain": {"filename": tls.certificate}, "private_key": {"filename": tls.key}}
+        common["tls_certificates"] = [files]
+    return _upstream_tls(common, sni=tls.name)
+
+
+def _upstream_tls(common: Value, **more: str) -> Value:
+    kind = f"{TYPES}.transport_sockets.tls.v3.UpstreamTlsContext"
+    return {"name": "tls", "typed_config": {"@type": kind, **more, "common_tls_context": common}}
 
 
 def _picked_host() -> Value:
@@ -346,6 +444,7 @@ def _picked_host() -> Value:
     picked = {
         "@type": f"{policies}.override_host.v3.OverrideHost",
         "override_host_sources": [{"metadata": {"key": LOAD_BALANCER, "path": [{"key": PICKED}]}}],
+        "selected_host_key": {"key": LOAD_BALANCER, "path": [{"key": SERVED}]},
         "fallback_policy": {"policies": [{"typed_extension_config": in_turn}]},
     }
     return {"policies": [{"typed_extension_config": {"name": "picked", "typed_config": picked}}]}
@@ -357,11 +456,14 @@ def _cluster(name: str, addresses: Iterable[Address], is_grpc: bool = False) -> 
         "name": name,
         "type": "STATIC" if all(_is_ip(host) for host, _ in listed) else "STRICT_DNS",
         "connect_timeout": "1s",
+        "circuit_breakers": {"thresholds": [dict.fromkeys(BREAKERS, OPEN_REQUESTS)]},
         "load_assignment": {
             "cluster_name": name,
             "endpoints": [{"lb_endpoints": [{"endpoint": {"address": _socket(address)}} for address in listed]}],
         },
     }
+    if cluster["type"] == "STRICT_DNS":
+        cluster["dns_lookup_family"] = "V4_PREFERRED"
     if is_grpc:
         options = f"{TYPES}.upstreams.http.v3.HttpProtocolOptions"
         cluster["typed_extension_protocol_options"] = {

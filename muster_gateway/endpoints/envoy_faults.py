@@ -10,8 +10,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from muster_gateway.endpoints import envoy_configs
+from muster_gateway.endpoints import envoy_configs, envoy_parts
 from muster_gateway.endpoints.envoy_configs import AUTHORISATION, HINT, LOAD_BALANCER, VERIFIED
+from muster_gateway.endpoints.envoy_parts import Part, type_of, walk
 from scheduler.common import document
 
 Place = document.Place
@@ -32,44 +33,16 @@ class Fault:
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
-    """A value of the configuration and its place."""
-
-    place: Place
-    value: Any
-
-    def get(self, *names: str) -> Any:
-        """Return a value below this one, None where there is none."""
-        value = self.value
-        for name in names:
-            if not isinstance(value, Mapping):
-                return None
-            value = value.get(name, value.get(_camel(name)))
-        return value
-
-    def at(self, *names: str) -> _Part:
-        """Return the part below this one."""
-        return _Part((*self.place, *names), self.get(*names))
-
-    def each(self, *names: str) -> list[_Part]:
-        """Return the entries of a list below this one."""
-        items = self.get(*names)
-        return [
-            _Part((*self.place, *names, i), item) for i, item in enumerate(items if isinstance(items, list) else ())
-        ]
-
-
-@dataclass(frozen=True, slots=True)
 class _Filters:
     """The HTTP filters of one connection manager that matter here, by their number in its list."""
 
-    manager: _Part
-    strips: Mapping[int, _Part]
-    authorisation: Mapping[int, _Part]
-    tokens: Mapping[int, _Part]
-    header_hints: Mapping[int, _Part]
-    stream_hints: Mapping[int, _Part]
-    pickers: Mapping[int, _Part]
+    manager: Part
+    strips: Mapping[int, Part]
+    authorisation: Mapping[int, Part]
+    tokens: Mapping[int, Part]
+    header_hints: Mapping[int, Part]
+    stream_hints: Mapping[int, Part]
+    pickers: Mapping[int, Part]
 
 
 def faults(value: Any, reads_body: bool = False) -> list[Fault]:
@@ -80,13 +53,16 @@ def faults(value: Any, reads_body: bool = False) -> list[Fault]:
     reads_body : bool
         The policy has rules about models or tools, which only bodies name.
     """
-    parts = list(_walk(_Part((), value), is_dump=isinstance(value, Mapping) and "configs" in value))
-    managers = [_filters(part) for part in parts if _type(part.value).endswith(".HttpConnectionManager")]
+    parts = envoy_parts.of(value)
+    managers = [_filters(part) for part in parts if type_of(part.value).endswith(".HttpConnectionManager")]
     guarded = [filters for filters in managers if filters.authorisation or filters.pickers]
     if not guarded:
         remedy = "see `muster-gateway envoy example`"
         return [Fault((), "no listener asks for authorisation or has an endpoint picker", remedy)]
-    listed = [fault for filters in guarded for fault in _of_manager(filters)]
+    by_header = any(
+        source.get("header") == envoy_configs.PICKED for part in parts for source in part.each("override_host_sources")
+    )
+    listed = [fault for filters in guarded for fault in _of_manager(filters, by_header)]
     if reads_body:
         has_upgrades = any(part.get("upgrade_configs") for part in parts)
         listed += [
@@ -97,43 +73,21 @@ def faults(value: Any, reads_body: bool = False) -> list[Fault]:
         ]
         listed += [fault for part in parts if part.get("filter_chains") for fault in _of_buffer(part)]
     asked = [config for filters in guarded for config in filters.authorisation.values()]
-    by_route = any(filters.pickers for filters in guarded) and not all(
-        str(config.get("http_service", "path_prefix")).startswith(PREFIXES) for config in asked
-    )
-    listed += [fault for part in parts if part.get("virtual_hosts") for fault in _of_routes(part, by_route)]
+    pickers = [filters.manager.each("http_filters")[number] for filters in guarded for number in filters.pickers]
+    if all(str(config.get("http_service", "path_prefix")).startswith(PREFIXES) for config in asked):
+        pickers = []  # the prefix names the pool
+    listed += [fault for scopes in envoy_parts.routes(parts) for fault in _of_route(scopes, pickers)]
     open_pickers = any(part.get("failure_mode_allow") for filters in guarded for part in filters.pickers.values())
     listed += [fault for part in parts for fault in _of_cluster(part, open_pickers)]
     listed += [fault for part in parts if part.get("filters") for fault in _of_chain(part)]
     return listed
 
 
-def _camel(name: str) -> str:
-    first, *others = name.split("_")
-    return first + "".join(other.capitalize() for other in others)
-
-
-def _type(value: Any) -> str:
-    return str(value.get("@type", "")) if isinstance(value, Mapping) else ""
-
-
-def _walk(part: _Part, is_dump: bool) -> Iterator[_Part]:
-    """Yield all mappings; a dump holds what it started with a second time."""
-    if is_dump and _type(part.value).endswith(".BootstrapConfigDump"):
-        return
-    if isinstance(part.value, Mapping):
-        yield part
-        for key, value in part.value.items():
-            yield from _walk(_Part((*part.place, key), value), is_dump)
-    elif isinstance(part.value, list):
-        for i, value in enumerate(part.value):
-            yield from _walk(_Part((*part.place, i), value), is_dump)
-
-
-def _filters(manager: _Part) -> _Filters:
-    kinds: dict[str, dict[int, _Part]] = {name: {} for name in ("strip", "authz", "jwt", "header", "stream", "picker")}
+def _filters(manager: Part) -> _Filters:
+    kinds: dict[str, dict[int, Part]] = {name: {} for name in ("strip", "authz", "jwt", "header", "stream", "picker")}
     for number, entry in enumerate(manager.each("http_filters")):
         config = entry.at("typed_config")
-        name = _type(config.value)
+        name = type_of(config.value)
         if name.endswith(".HeaderMutation"):
             kinds["strip"][number] = config
         elif name.endswith(".ExtAuthz"):
@@ -147,17 +101,17 @@ def _filters(manager: _Part) -> _Filters:
     return _Filters(manager, *kinds.values())
 
 
-def _is_picker(config: _Part) -> bool:
+def _is_picker(config: Part) -> bool:
     """Return whether a processor picks endpoints: it reads whole requests, or may say where they go."""
     modes = config.get("processing_mode", "request_body_mode")
     return modes == "FULL_DUPLEX_STREAMED" or LOAD_BALANCER in _untyped(config, "receiving_namespaces")
 
 
-def _untyped(config: _Part, which: str) -> list[str]:
+def _untyped(config: Part, which: str) -> list[str]:
     return config.get("metadata_options", which, "untyped") or []
 
 
-def _hint_rule(config: _Part) -> _Part | None:
+def _hint_rule(config: Part) -> Part | None:
     """Return the rule that makes a header the hint."""
     for rule in config.each("request_rules"):
         if rule.get("header") == envoy_configs.ENDPOINTS_HEADER:
@@ -165,7 +119,7 @@ def _hint_rule(config: _Part) -> _Part | None:
     return None
 
 
-def _of_manager(filters: _Filters) -> Iterator[Fault]:
+def _of_manager(filters: _Filters, by_header: bool) -> Iterator[Fault]:
     manager = filters.manager
     action = manager.get("common_http_protocol_options", "headers_with_underscores_action")
     if action not in ("DROP_HEADER", "REJECT_REQUEST"):
@@ -186,7 +140,7 @@ def _of_manager(filters: _Filters) -> Iterator[Fault]:
         yield from _closed(config, "500")
     yield from _misplaced(filters)
     if filters.pickers:
-        yield from _of_hint(filters)
+        yield from _of_hint(filters, by_header)
         for upgrade in manager.each("upgrade_configs"):
             if not upgrade.get("filters"):
                 problem = "upgraded connections (WebSocket) get no answer: the picker waits for the end of their body"
@@ -196,11 +150,12 @@ def _of_manager(filters: _Filters) -> Iterator[Fault]:
 def _unstripped(filters: _Filters) -> Iterator[Fault]:
     """Find steering headers that clients can set."""
     first = min((*filters.authorisation, *filters.header_hints, *filters.stream_hints, *filters.pickers))
-    prefixes, names = set(), set()
+    early = filters.manager.each("early_header_mutation_extensions")
+    mutations = [mutation for entry in early for mutation in entry.each("typed_config", "mutations")]
     for number, config in filters.strips.items():
-        for mutation in config.each("mutations", "request_mutations") if number < first else ():
-            prefixes.add(mutation.get("remove_on_match", "key_matcher", "prefix"))
-            names.add(mutation.get("remove"))
+        mutations += config.each("mutations", "request_mutations") if number < first else ()
+    prefixes = {mutation.get("remove_on_match", "key_matcher", "prefix") for mutation in mutations}
+    names = {mutation.get("remove") for mutation in mutations}
     missing = [f"{prefix}*" for prefix in envoy_configs.STEERING if prefix not in prefixes]
     missing += [envoy_configs.PICKER_TEST_HEADER] * (envoy_configs.PICKER_TEST_HEADER not in names)
     if missing:
@@ -209,7 +164,7 @@ def _unstripped(filters: _Filters) -> Iterator[Fault]:
         yield Fault((*filters.manager.place, "http_filters"), problem, remedy)
 
 
-def _of_authorisation(config: _Part, has_tokens: bool) -> Iterator[Fault]:
+def _of_authorisation(config: Part, has_tokens: bool) -> Iterator[Fault]:
     yield from _closed(config, "403, which looks like a refusal")
     if config.get("grpc_service") and not config.get("grpc_service", "timeout"):
         problem = "the default timeout of 0.2 s is short for a busy machine"
@@ -223,12 +178,14 @@ def _of_authorisation(config: _Part, has_tokens: bool) -> Iterator[Fault]:
         yield Fault(config.place, problem, f"add metadata_context_namespaces: [{VERIFIED}]")
 
 
-def _unread(config: _Part, has_upgrades: bool) -> Iterator[Fault]:
+def _unread(config: Part, has_upgrades: bool) -> Iterator[Fault]:
     """Find an authorisation that does not see what bodies ask for."""
     if not config.get("with_request_body", "max_request_bytes"):
-        remedy = "add with_request_body: {max_request_bytes: 1048576, allow_partial_message: true, pack_as_bytes: true}"
+        remedy = (
+            "add with_request_body: {max_request_bytes: 16777216, allow_partial_message: true, pack_as_bytes: true}"
+        )
         yield Fault(config.place, "rules about models and tools don't hold, since bodies are not shown", remedy)
-    if not config.get("http_service"):
+    if not config.get("http_service") or shows_all_headers(config):
         return
     place = (*config.place, "allowed_headers")
     patterns = [pattern.value for pattern in config.each("allowed_headers", "patterns")]
@@ -240,24 +197,32 @@ def _unread(config: _Part, has_upgrades: bool) -> Iterator[Fault]:
         yield Fault(place, problem, "add the pattern {exact: upgrade}")
 
 
-def _of_buffer(listener: _Part) -> Iterator[Fault]:
+def shows_all_headers(config: Part) -> bool:
+    """Return whether an ``ext_authz`` filter hands over every header; by default it does over gRPC, and not over HTTP."""
+    patterns = config.each("allowed_headers", "patterns")
+    if not patterns:
+        return not config.get("http_service")
+    return any(pattern.get("safe_regex", "regex") in (".*", ".+") for pattern in patterns)
+
+
+def _of_buffer(listener: Part) -> Iterator[Fault]:
     """Find a listener that keeps less of a body than the authorisation waits for."""
     kept = listener.get("per_connection_buffer_limit_bytes") or envoy_configs.BUFFER_BYTES
-    for part in _walk(listener, is_dump=False):
+    for part in walk(listener, is_dump=False):
         body = part.at("with_request_body")
         shown = body.get("max_request_bytes") or 0
-        if _type(part.value).endswith(".ExtAuthz") and body.get("allow_partial_message") and int(shown) > int(kept):
+        if type_of(part.value).endswith(".ExtAuthz") and body.get("allow_partial_message") and int(shown) > int(kept):
             problem = f"Envoy refuses bodies of more than {kept} bytes with 413, before it asks"
             remedy = f"set per_connection_buffer_limit_bytes: {shown}"
             yield Fault((*listener.place, "per_connection_buffer_limit_bytes"), problem, remedy)
 
 
-def _is_whole(fraction: _Part) -> bool:
+def _is_whole(fraction: Part) -> bool:
     denominators = {None: 100, "HUNDRED": 100, "TEN_THOUSAND": 10_000, "MILLION": 1_000_000}
     return bool(fraction.get("numerator") == denominators.get(fraction.get("denominator")))
 
 
-def _closed(config: _Part, status: str) -> Iterator[Fault]:
+def _closed(config: Part, status: str) -> Iterator[Fault]:
     """Find filters that let requests pass while their server is away, or hide that it is."""
     if config.get("failure_mode_allow"):
         problem = "while its server is away, requests pass without it"
@@ -287,12 +252,16 @@ def _misplaced(filters: _Filters) -> Iterator[Fault]:
             yield Fault(place, problem, f"move it behind filter {max(first)}")
 
 
-def _of_hint(filters: _Filters) -> Iterator[Fault]:
-    """Find hints that are not given, not taken over, or not passed on."""
+def _of_hint(filters: _Filters, by_header: bool) -> Iterator[Fault]:
+    """Find hints that are not given, not taken over, or not passed on; `by_header`: Envoy reads the picker's choice there."""
     if not filters.header_hints and not filters.stream_hints:
         problem = "nobody gives the picker a hint, so it chooses among the endpoints of all tenants"
         place = (*filters.manager.place, "http_filters")
-        yield Fault(place, problem, "add the filter `hint` of `muster-gateway envoy example`")
+        yield Fault(
+            place,
+            problem,
+            "add the filter `hint` of `muster-gateway envoy example`, or the first extProc of envoy-gateway.yaml",
+        )
     for config in filters.header_hints.values():
         rule = _hint_rule(config)
         assert rule is not None
@@ -316,39 +285,36 @@ def _of_hint(filters: _Filters) -> Iterator[Fault]:
         yield from _namespace(config, "receiving_namespaces", HINT, "Envoy drops the hint")
     for config in filters.pickers.values():
         yield from _namespace(config, "forwarding_namespaces", HINT, "the picker does not get the hint")
-        yield from _namespace(config, "receiving_namespaces", LOAD_BALANCER, "Envoy drops what the picker chose")
+        if not by_header:
+            yield from _namespace(config, "receiving_namespaces", LOAD_BALANCER, "Envoy drops what the picker chose")
 
 
-def _namespace(config: _Part, which: str, name: str, problem: str) -> Iterator[Fault]:
+def _namespace(config: Part, which: str, name: str, problem: str) -> Iterator[Fault]:
     if name not in _untyped(config, which):
         yield Fault((*config.place, "metadata_options", which), problem, f"add {name} to {which}.untyped")
 
 
-def _of_routes(config: _Part, by_route: bool) -> Iterator[Fault]:
-    for host in config.each("virtual_hosts"):
-        for route in host.each("routes"):
-            if route.get("route") is None:
-                continue
-            if route.get("route", "timeout") is None:
-                problem = "an answer that streams for more than 15 s is cut, with status 200"
-                yield Fault((*route.place, "route"), problem, "set timeout: 0s")
-            if by_route and not any(_names_pool(part) for part in (route, host, config)):
-                problem = "the authorisation does not know the route's pool, so it gives no hint"
-                remedy = "add check_settings.context_extensions.pool: NAMESPACE/NAME for ext_authz in typed_per_filter_config"
-                yield Fault(route.place, problem, remedy)
+def _of_route(scopes: tuple[Part, ...], pickers: list[Part]) -> Iterator[Fault]:
+    route = scopes[0]
+    if route.get("route", "timeout") is None:
+        problem = "an answer that streams for more than 15 s is cut, with status 200"
+        yield Fault((*route.place, "route"), problem, "set timeout: 0s")
+    if any(envoy_parts.is_enabled(picker, scopes) for picker in pickers) and not any(map(_names_pool, scopes)):
+        problem = "the authorisation does not know the route's pool, so it gives no hint"
+        remedy = "add check_settings.context_extensions.pool: NAMESPACE/NAME for ext_authz in typed_per_filter_config"
+        yield Fault(route.place, problem, remedy)
 
 
-def _names_pool(part: _Part) -> bool:
+def _names_pool(scope: Part) -> bool:
     """Return whether a route says its pool, or that it needs no authorisation."""
-    configs = part.get("typed_per_filter_config") or {}
     return any(
-        _Part((), config).get("check_settings", "context_extensions", "pool") or config.get("disabled")
-        for config in configs.values()
-        if _type(config).endswith(".ExtAuthzPerRoute")
+        config.get("check_settings", "context_extensions", "pool") or config.get("disabled")
+        for config in walk(scope.at("typed_per_filter_config"), is_dump=False)
+        if type_of(config.value).endswith(".ExtAuthzPerRoute")
     )
 
 
-def _of_cluster(part: _Part, open_pickers: bool) -> Iterator[Fault]:
+def _of_cluster(part: Part, open_pickers: bool) -> Iterator[Fault]:
     by_header = part.get("original_dst_lb_config", "use_http_header")
     if part.get("type") == "ORIGINAL_DST" and by_header and open_pickers:
         problem = "while the picker is away, clients can reach any address through this cluster, Envoy's admin port too"
@@ -356,13 +322,13 @@ def _of_cluster(part: _Part, open_pickers: bool) -> Iterator[Fault]:
         yield Fault(part.place, problem, remedy)
 
 
-def _of_chain(chain: _Part) -> Iterator[Fault]:
+def _of_chain(chain: Part) -> Iterator[Fault]:
     """Find connections that outlive the certificate that was shown on them."""
     if not chain.get("transport_socket", "typed_config", "require_client_certificate"):
         return
     for entry in chain.each("filters"):
         options = entry.at("typed_config", "common_http_protocol_options")
-        if _type(entry.get("typed_config")).endswith(".HttpConnectionManager") and not options.get(
+        if type_of(entry.get("typed_config")).endswith(".HttpConnectionManager") and not options.get(
             "max_connection_duration"
         ):
             problem = "a connection goes on after its client certificate has expired"

@@ -15,7 +15,7 @@ import msgspec
 
 from muster_gateway.endpoints import device_views
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import claims, levels, names
+from scheduler.model import claims, devices, levels, names, plugin_resources
 
 ACTIVE_PORTS = ("llm-d.ai/active-ports", "inference.networking.k8s.io/active-ports")
 """Annotations of pods that name the ports in use; the first that is there counts."""
@@ -222,7 +222,8 @@ def _facts(cluster: _Cluster, pod: JsonObject) -> Endpoint:
         claims=tuple(own),
         devices=tuple("/".join(device) for device in used),
         gpus=tuple(dict.fromkeys(device.gpu for device in known if device.gpu)),
-        gpu_milli=sum(_milli(result, device) for result, device in zip(used.values(), known, strict=True)),
+        gpu_milli=sum(_milli(result, device) for result, device in zip(used.values(), known, strict=True))
+        or sum(map(_plugin_milli, (pod, *workers))),
         fault=max(effects, key=device_views.FAULTY.index, default=""),
     )
 
@@ -254,6 +255,19 @@ def _milli(result: JsonObject, device: device_views.Device) -> int:
     """Return thousandths of a GPU: what a share has taken, or else the whole device."""
     taken = {key.rpartition("/")[2]: value for key, value in (result.get("consumedCapacity") or {}).items()}
     return int(taken[claims.MILLI]) if str(taken.get(claims.MILLI, "")).isdigit() else device.gpu_milli
+
+
+def _plugin_milli(pod: JsonObject) -> int:
+    """Return thousandths of GPUs that a pod has from a device plugin; a MIG partition counts by its compute slices."""
+    milli = 0
+    for container in (pod.get("spec") or {}).get("containers") or ():
+        for name, count in ((container.get("resources") or {}).get("limits") or {}).items():
+            slices = name.removeprefix(plugin_resources.MIG)[:1]  # of 3g.40gb
+            if name in plugin_resources.WHOLE and str(count).isdigit():
+                milli += devices.WHOLE_GPU_MILLI * int(count)
+            elif name.startswith(plugin_resources.MIG) and slices.isdigit() and str(count).isdigit():
+                milli += devices.WHOLE_GPU_MILLI * int(count) * int(slices) // device_views.MOST_SLICES
+    return milli
 
 
 def _rack(labels: JsonObject) -> str:

@@ -291,7 +291,9 @@ def _kept(item: JsonDict, kind: Kind, version: str) -> JsonDict:
     item["apiVersion"] = version  # lists leave it out
     item["metadata"].pop("managedFields", None)
     if kind.field == "pods":
-        item["spec"] = _only(item.get("spec") or {}, ("nodeName", "resourceClaims"))
+        spec = item.get("spec") or {}
+        containers = [_only(container, ("resources",)) for container in spec.get("containers") or ()]
+        item["spec"] = _only(spec, ("nodeName", "resourceClaims")) | {"containers": containers}
         statuses = ("podIP", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus")
         item["status"] = _only(item.get("status") or {}, statuses)
     elif kind.field == "nodes":

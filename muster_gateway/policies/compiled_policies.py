@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -14,6 +15,8 @@ from scheduler.common import document
 
 REMEMBERED = 10_000
 """Requests whose rule is kept."""
+
+QUOTE = "put the whole expression in single quotes"
 
 NO_RULE = policy_documents.Rule(name="none", when="true", effect="deny", reason="no rule of the policy allows it")
 AMBIGUOUS = policy_documents.Rule(name="ambiguous", when="true", effect="deny")
@@ -46,7 +49,7 @@ class CompiledPolicy:
     digest : str
         Of the document's text; audit records name it.
     reads_body : bool
-        Whether a rule needs the model or the tool, which only the body names.
+        Whether a rule needs the body: for the model or the tool, or to show it to an approver.
     """
 
     document: policy_documents.GatewayPolicy
@@ -63,7 +66,7 @@ class CompiledPolicy:
         Rules read nothing but principal and request, so an answer holds for all equal ones.
         """
         what = (request.method, request.host, request.path, request.pool, request.model, request.tool, request.action)
-        key = (principal, *what, request.ambiguous, request.unread, *sorted(request.context.items()))
+        key = (principal, *what, request.ambiguous, request.unread, request.is_whole, *sorted(request.context.items()))
         known = self._verdicts.get(key)
         if known is None:
             if len(self._verdicts) >= REMEMBERED:
@@ -72,7 +75,7 @@ class CompiledPolicy:
         return known
 
     def _judged(self, principal: Principal, request: GatewayRequest) -> Verdict:
-        tenant = self.tenants.tenant(principal.id)
+        tenant = self.tenants.of(principal)
         if request.ambiguous:
             return Verdict(AMBIGUOUS, tenant, request.ambiguous)
         facts = expressions.facts(principal, tenant, request)
@@ -85,7 +88,7 @@ class CompiledPolicy:
                 # Going on to the next rule could allow what this one denies.
                 return Verdict(rule, tenant, f"the rule has no answer for this request: {error}")
             if holds:
-                if request.unread and rule.approval is not None:  # people agree to what the body asks for
+                if request.unread and rule.approval is not None and not request.is_whole:  # the approver sees the body
                     return _unread(rule, tenant, request)
                 denied = rule.effect == "deny"
                 reason = (rule.reason or "the rule denies it") if denied else ""
@@ -104,8 +107,15 @@ def load(file: str, text: str) -> CompiledPolicy:
     ------
     PolicyError
     """
-    source = document.parse(file, text, policy_documents.PolicyError)
-    policy = policy_documents.checked(source)
+    try:
+        source = document.parse(file, text, policy_documents.PolicyError)
+        policy = policy_documents.checked(source)
+    except policy_documents.PolicyError as error:
+        line = "".join(text.splitlines()[error.line - 1 : error.line])
+        # Only errors of YAML itself name no field.
+        if error.field.endswith(".when") if error.field else re.search(r"\bwhen: ", line):
+            error.remedy = error.remedy or (QUOTE if re.search(r"\bwhen:", line) else "")
+        raise
     rules = []
     for row, rule in enumerate(policy.spec.rules):
         try:
@@ -113,7 +123,7 @@ def load(file: str, text: str) -> CompiledPolicy:
         except expressions.ExpressionError as error:
             names = ", ".join((expressions.TENANT, *expressions.PRINCIPAL, *expressions.REQUEST))
             raise source.fault(("spec", "rules", row, "when"), str(error), rule.when, f"rules read {names}") from None
-    reads_body = any(expression.reads_body for _, expression in rules)
+    reads_body = any(expression.reads_body or rule.approval for rule, expression in rules)
     digest = hashlib.sha256(text.encode()).hexdigest()
     return CompiledPolicy(policy, text, digest, rules, tenants.Tenants.new(policy.spec.tenants), reads_body)
 

@@ -11,9 +11,11 @@ from typing import Any
 
 from cel_expr_python import cel
 from cel_expr_python.ext import ext_optional, ext_strings
+from google.protobuf import any_pb2
 
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Principal
+from muster_gateway.protocols.cel import cel_pb2
 
 TEXT, TEXTS = cel.Type.STRING, cel.Type.List(cel.Type.STRING)
 
@@ -57,6 +59,12 @@ def _compiles(text: str, environment: cel.Env) -> bool:
     return True
 
 
+def is_pattern(text: str) -> bool:
+    """Return whether ``matches`` accepts a regular expression; the library finds out only when it evaluates."""
+    tried = ENVIRONMENT.compile('"".matches(request.path)').eval(ENVIRONMENT.Activation({"request.path": text}))
+    return bool(tried.type() == cel.Type.BOOL)
+
+
 class ExpressionError(ValueError):
     """An expression that can't be compiled, or has no answer for this request."""
 
@@ -84,6 +92,10 @@ class Expression:
         if self._compiled.return_type() not in (cel.Type.BOOL, cel.Type.DYN):
             raise ExpressionError(f"is a {self._compiled.return_type().name().lower()}, not true or false")
         self.reads_body, self.reads_principal = (not _compiles(text, without) for without in (_BODILESS, _NOBODY))
+
+    def tree(self) -> cel_pb2.Expr:
+        """Return the syntax tree."""
+        return cel_pb2.CheckedExpr.FromString(any_pb2.Any.FromString(self._compiled.serialize()).value).expr
 
     def holds(self, facts: cel.Activation) -> bool:
         """Return whether the condition is true.

@@ -32,6 +32,10 @@ class GatewayRequest:
         Why model, tool and action are not known, "" where they are. The first rule whose answer depends on them refuses.
     context : mapping
         What the route says of itself, or the context of an AuthZEN client. Rules read it.
+    target, headers, content
+        Path with query, headers and body as the client sent them; AuthZEN has no target. Only tickets and refusals use them.
+    is_whole, is_too_large : bool
+        Of a request that is `unread`: whether `content` is all of its body, and whether it is not because of its size.
     """
 
     method: str = ""
@@ -48,3 +52,8 @@ class GatewayRequest:
     traceparent: str = ""
     credentials: Credentials = field(default_factory=Credentials, repr=False)
     context: Mapping[str, str] = field(default_factory=dict)
+    target: str = field(default="", repr=False)
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    content: bytes = field(default=b"", repr=False)
+    is_whole: bool = False
+    is_too_large: bool = False

@@ -18,6 +18,7 @@ ObjectiveName = Annotated[str, pydantic.Field(pattern=r"^([a-z0-9]([-a-z0-9.]{0,
 Expression = Annotated[str, pydantic.Field(min_length=1, max_length=4096)]
 Seconds = Annotated[float, pydantic.Field(ge=0, le=31_536_000)]
 Amount = Annotated[float, pydantic.Field(gt=0, le=1e12)]
+Tokens = Annotated[int, pydantic.Field(gt=0, le=10**15)]
 
 
 class PolicyError(bad_input.BadInput):
@@ -31,19 +32,47 @@ class _Frozen(pydantic.BaseModel):
 
 
 class Budget(_Frozen):
-    """GPU-hours that a tenant may use in a period."""
+    """GPU-hours and tokens that a tenant may use in a period; it is used up when either is."""
 
-    gpu_hours: Amount
+    gpu_hours: Amount | None = None
+    tokens: Tokens | None = None
     period: Literal["day", "week", "month"] = "month"
     over: Literal["warn", "refuse"] = "warn"
 
+    @pydantic.model_validator(mode="after")
+    def _has_amount(self) -> Budget:
+        if self.gpu_hours is None and self.tokens is None:
+            raise ValueError("give gpuHours, tokens or both")
+        return self
+
 
 class Tenant(_Frozen):
-    """A tenant and its principals; ``*`` stands for one segment of an identity, ``**`` for any number."""
+    """A tenant and its members.
+
+    Attributes
+    ----------
+    principals : list of str
+        Identities; ``*`` stands for one segment, ``**`` for any number.
+    groups : list of str
+        Members of any of these groups belong to it.
+    claims : dict of str to str
+        So do principals that have all of these claims.
+    issuer : str
+        Only this issuer's groups and claims count; "" for any.
+    """
 
     name: Name
     principals: list[str] = []
     budget: Budget | None = None
+    groups: list[str] = []
+    claims: dict[str, Annotated[str, pydantic.Field(min_length=1)]] = {}
+    issuer: str = ""
+    tokens_per_minute: Tokens | None = None
+
+    @property
+    def limits_tokens(self) -> bool:
+        """Return whether a limit or a budget depends on counted tokens."""
+        return bool(self.tokens_per_minute or (self.budget and self.budget.tokens))
 
 
 class Rate(_Frozen):
@@ -60,6 +89,9 @@ class Approval(_Frozen):
 
     valid_s: Seconds = 3600.0
     uses: Annotated[int, pydantic.Field(ge=1, le=1_000_000)] = 1
+    ignore_headers: list[Annotated[str, pydantic.AfterValidator(str.lower)]] = pydantic.Field(
+        [], description="Headers that differ between attempts and have no effect"
+    )
 
 
 class Rule(_Frozen):

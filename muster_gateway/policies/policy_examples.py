@@ -14,7 +14,7 @@ from muster_gateway.policies import spellings
 from muster_gateway.policies.compiled_policies import CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.policies.policy_documents import PolicyError
-from muster_gateway.principals.principals import NO_CLAIMS, Principal
+from muster_gateway.principals.principals import NO_CLAIMS, Kind, Principal
 from scheduler.common import document
 
 
@@ -28,7 +28,7 @@ class ExamplePrincipal(_Frozen):
     """Who asks; an unknown client if `id` is empty."""
 
     id: str = ""
-    kind: Literal["workload", "service-account", "user", "anonymous"] = "workload"
+    kind: Kind = "workload"
     evidence: str = ""
     actors: list[str] = []
     claims: dict[str, Any] = {}

@@ -9,6 +9,8 @@ import re
 
 ENCODED = ("%2e", "%2f", "%5c", "%00", "%25")
 CODE = re.compile("%[0-9A-Fa-f]{2}")
+MODEL = re.compile(r"(?<=/v1/models/)[^/]+$")
+"""Names of models have slashes, which OpenAI's clients encode and servers decode. Elsewhere servers disagree about them."""
 
 
 def host(text: str) -> str:
@@ -34,7 +36,11 @@ def read(path: str) -> tuple[str, str]:
     ('/v1/models/llama:8b', '')
     >>> read("/v1/%2e%2e/admin")
     ('/v1/%2e%2e/admin', 'the path has an encoded dot, slash or percent sign')
+    >>> read("/v1/models/org%2Fname")
+    ('/v1/models/org/name', '')
     """
+    if "%" in path:
+        path = MODEL.sub(lambda name: re.sub("%2[fF]", "/", name[0]), path)
     if reason := doubt(path):
         return path, reason
     return CODE.sub(_sign, path) if "%" in path else path, ""

@@ -6,7 +6,7 @@ import dataclasses
 import urllib.parse
 from typing import Protocol
 
-from muster_gateway.principals import bearer_tokens, spiffe_ids, token_claims, x509_svids
+from muster_gateway.principals import api_keys, bearer_tokens, spiffe_ids, token_claims, x509_svids
 from muster_gateway.principals.forwarded_certificates import ClientCertificate
 from muster_gateway.principals.possession import key_proofs
 from muster_gateway.principals.principals import ANONYMOUS, Credentials, Principal, UnknownPrincipal
@@ -40,7 +40,7 @@ def authenticate(store: TrustStore, credentials: Credentials, endings: Endings, 
        the token (``act``), or its subject if there is no actor. A service-account token names the account that a SPIFFE ID
        ``.../ns/NAMESPACE/sa/NAME`` stands for; beside another ID it says nothing, and the certificate alone counts.
     3. A token that is bound to a key (``cnf``) counts only for who has that key. So beside a certificate it may name its user or
-       client in a way that can't be compared with a SPIFFE ID.
+       client in a way that can't be compared with a SPIFFE ID. The same holds for an API key.
     4. Claims of a token that the gateway has verified and removed count like that token, where no other is there.
     5. An anonymous client has none of these.
 
@@ -151,7 +151,10 @@ def _subject(store: TrustStore, credentials: Credentials, now: float) -> Proof |
     scheme, _, token = header.partition(" ")
     if scheme.lower() not in SCHEMES:
         raise UnknownPrincipal("bad-scheme", "only Bearer and DPoP tokens are understood in the header authorization")
-    proof = bearer_tokens.verify(store, token.lstrip(" "), now)
+    token = token.lstrip(" ")
+    if scheme.lower() == "bearer" and api_keys.is_meant(token):
+        return api_keys.verify(store.api_keys, token, now)
+    proof = bearer_tokens.verify(store, token, now)
     if (key_proofs.SIGNER in proof.keys) != (scheme.lower() == "dpop"):
         reason = "a token that is bound to a key for DPoP has the scheme DPoP, and no other token has"
         raise UnknownPrincipal("needs-possession", reason)
@@ -170,7 +173,7 @@ def _joined(workload: Principal, proof: Proof) -> Principal:
             return dataclasses.replace(subject, id=workload.id, kind="workload")
     elif workload.id == present:
         return subject
-    elif proof.keys and not spiffe_ids.is_meant(present):
+    elif subject.kind == "api-key" or (proof.keys and not spiffe_ids.is_meant(present)):
         return subject if subject.actors else dataclasses.replace(subject, actors=(workload.id,))
     reason = (
         f"the token is not for {workload.id}, which shows it: neither its present actor nor, without one, its subject"

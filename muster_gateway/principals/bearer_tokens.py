@@ -115,8 +115,18 @@ def _user(claims: Mapping[str, Any], issuer: KnownIssuer, deepest: int, end: flo
         **NO_CLAIMS,
         "groups": token_claims.texts(claims.get("groups")),
         "roles": token_claims.texts(claims.get("roles")),
-        "scopes": token_claims.texts(claims.get("scope") or claims.get("scp")),
+        "scopes": token_claims.scopes(claims.get("scope") or claims.get("scp")),
     }
+    for claim, path in issuer.issuer.claims.items():
+        value = token_claims.at(claims, path)
+        if claim == "scopes":
+            further[claim] = token_claims.scopes(value)
+        elif claim in NO_CLAIMS or isinstance(value, list):
+            further[claim] = token_claims.texts(value)
+        elif isinstance(value, bool | float) or token_claims.texts(value):
+            further[claim] = value
+        elif isinstance(value, int):
+            further[claim] = value if abs(value) < 2**63 else str(value)
     return Principal(
         f"{name}#{claims['sub']}",
         "user",

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-Kind = Literal["workload", "service-account", "user", "anonymous"]
+Kind = Literal["workload", "service-account", "user", "api-key", "anonymous"]
+EVIDENCE = ("x509-svid", "forwarded-certificate", "jwt-svid", "service-account-token", "user-token", "api-key")
 
 
 NO_CLAIMS: Mapping[str, Any] = {"groups": [], "roles": [], "scopes": [], "namespace": "", "name": ""}
-"""All claims that rules may read: lists of a user, texts of a service account. So a rule has an answer for all who are known."""
+"""Claims that every principal has: lists of a user, texts of a service account. So a rule has an answer for all who are known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +25,7 @@ class Principal:
         ``spiffe://example.org/ns/agents/sa/planner``, ``system:serviceaccount:agents:planner``, or issuer and subject
         of a user, joined by ``#``.
     evidence : str
-        What proved it: ``x509-svid``, ``jwt-svid``, ``service-account-token``, ``user-token``, ``forwarded-certificate``.
+        What proved it, one of `EVIDENCE`.
     actors : tuple of str
         Who acts for the principal, the present one first. Only the first counts for access; the others are history.
     pod_uid : str
@@ -32,7 +33,7 @@ class Principal:
     expires : float
         When the evidence ends, in seconds since 1970; 0 where that is not known.
     claims : mapping
-        Further claims that rules may read, each that `NO_CLAIMS` has. Never the credential itself.
+        Further claims that rules may read, those of `NO_CLAIMS` and those that its issuer names. Never the credential itself.
     """
 
     id: str
@@ -46,7 +47,7 @@ class Principal:
     @property
     def has_token(self) -> bool:
         """Return whether a token was the evidence."""
-        return self.evidence.endswith("token") or self.evidence == "jwt-svid"
+        return self.evidence.endswith("token") or self.evidence in ("jwt-svid", "api-key")
 
     @property
     def digest(self) -> str:

@@ -23,9 +23,28 @@ def text(claims: Mapping[str, Any], name: str) -> str:
 
 
 def texts(value: Any) -> list[str]:
-    """Return a claim that some issuers write as a list and some as words; what is no text is left out."""
-    values = value.split() if isinstance(value, str) else value if isinstance(value, list) else ()
-    return [item for item in values if isinstance(item, str) and item.isprintable()]
+    """Return a claim that is a list of texts, or one text where the list has one entry; what is no text is left out."""
+    values = value if isinstance(value, list) else [value]
+    return [item for item in values if isinstance(item, str) and item and item.isprintable()]
+
+
+def scopes(value: Any) -> list[str]:
+    """Return scopes, which OAuth separates by spaces. Names of groups and roles can contain spaces."""
+    return texts(value.split(" ") if isinstance(value, str) else value)
+
+
+def at(claims: Any, path: str) -> Any:
+    """Return the claim of a name, or else that at a dotted path; None where there is none.
+
+    Examples
+    --------
+    >>> at({"realm_access": {"roles": ["a"]}}, "realm_access.roles"), at({"https://example.org/a": 1}, "https://example.org/a")
+    (['a'], 1)
+    """
+    if not isinstance(claims, Mapping):
+        return None
+    first, dot, rest = path.partition(".")
+    return claims[path] if path in claims else at(claims.get(first), rest) if dot else None
 
 
 def expiry(claims: Mapping[str, Any], now: float) -> float:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import collections
+import datetime
 from typing import Annotated, Literal
 
 import pydantic
@@ -76,12 +78,30 @@ class Issuer(_Frozen):
     audiences: list[str] = []
     """Besides those of `Trust`."""
     bearer_tokens: Bearer = "always"
+    claims: dict[Annotated[str, pydantic.Field(pattern=r"^[A-Za-z_]\w*$")], str] = {}
+    """Further claims for rules, each with its name or dotted path in the token: ``{roles: realm_access.roles}``."""
 
     @pydantic.model_validator(mode="after")
     def _is_no_workload_api(self) -> Issuer:
         if self.keys.workload_api:
             raise ValueError("a Workload API has the keys of trust domains, not of issuers")
+        if self.claims and (self.kind != "User" or self.claims.keys() & {"namespace", "name"}):
+            raise ValueError("only issuers of kind User have claims; namespace and name are those of service accounts")
         return self
+
+
+class ApiKey(_Frozen):
+    """An API key, by its hash; ``muster-gateway api-key`` prints such an entry. Two keys of one name are one principal."""
+
+    name: Annotated[str, pydantic.Field(pattern=r"^[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?$")]
+    sha256: Annotated[str, pydantic.Field(pattern=r"^[0-9a-f]{64}$")]
+    groups: list[str] = []
+    expires: datetime.datetime | None = None
+
+    @pydantic.field_validator("expires")
+    @classmethod
+    def _in_utc(cls, value: datetime.datetime | None) -> datetime.datetime | None:
+        return value.replace(tzinfo=datetime.UTC) if value and value.tzinfo is None else value
 
 
 class Trust(_Frozen):
@@ -105,6 +125,7 @@ class Trust(_Frozen):
     gateways: list[str] = []
     delegation_depth: Annotated[int, pydantic.Field(ge=0, le=16)] = 3
     image_signatures: list[KeySource] = []
+    api_keys: list[ApiKey] = []
 
     @pydantic.model_validator(mode="after")
     def _is_clear(self) -> Trust:
@@ -112,8 +133,9 @@ class Trust(_Frozen):
             spiffe_ids.parse(gateway)
         names = [domain.name for domain in self.trust_domains] + [issuer.issuer for issuer in self.issuers]
         names += [source.place for source in self.image_signatures]
-        for name in names:
-            if names.count(name) > 1:
+        names += [key.sha256 for key in self.api_keys]
+        for name, count in collections.Counter(names).items():
+            if count > 1:
                 raise ValueError(f"{name!r} is there twice")
         if any(source.workload_api or source.api_server for source in self.image_signatures):
             raise ValueError("signatures of images are in files, ConfigMaps or at addresses")

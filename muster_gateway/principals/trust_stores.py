@@ -15,7 +15,7 @@ from cryptography import x509
 from muster_gateway.principals import key_sets
 from muster_gateway.principals.principals import UnknownPrincipal
 from muster_gateway.principals.proofs import Proofs
-from muster_gateway.principals.trust_documents import Bearer, Issuer, Trust
+from muster_gateway.principals.trust_documents import ApiKey, Bearer, Issuer, Trust
 
 UNKNOWN = key_sets.KeySet({}, 0.0)
 
@@ -54,6 +54,7 @@ class TrustStore:
     domains: Mapping[str, KnownDomain]
     issuers: Mapping[str, KnownIssuer]
     proofs: Proofs = field(default_factory=Proofs)
+    api_keys: Mapping[str, ApiKey] = field(default_factory=dict)
 
     @classmethod
     def load(cls, trust: Trust, bundles: Mapping[str, Any]) -> TrustStore:
@@ -68,7 +69,8 @@ class TrustStore:
             audiences = frozenset((*trust.audiences, *issuer.audiences))
             issuers[issuer.issuer] = KnownIssuer(issuer, key_sets.KeySet.load(keys, until, (None, "sig")), audiences)
         gateways = frozenset(trust.gateways)
-        return cls(frozenset(trust.audiences), gateways, trust.delegation_depth, domains, issuers)
+        by_digest = {key.sha256: key for key in trust.api_keys}
+        return cls(frozenset(trust.audiences), gateways, trust.delegation_depth, domains, issuers, api_keys=by_digest)
 
     def domain(self, name: str) -> KnownDomain:
         """Return a trust domain of the policy.

@@ -18,6 +18,7 @@ import orjson
 import structlog
 
 from muster_gateway.authorisation.deciders import Journal
+from muster_gateway.policies import request_details
 from muster_gateway.workers import state_files, tickets
 from scheduler.common.apiserver import client, errors, paths, timestamps, watch
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -36,8 +37,9 @@ PAUSE_S = 10.0
 MOST = 100
 """Unanswered objects of one principal; it gets more when one is answered."""
 
-LONGEST = 60_000
-"""Characters of a tool's arguments that people see."""
+LONGEST = request_details.LONGEST
+PRIVATE = ("arguments", *request_details.NAMES)
+"""What approvers see of a request and the audit log does not keep."""
 
 Publish = Callable[[str, Any, float], None]
 
@@ -70,7 +72,7 @@ def from_ticket(ticket: Mapping[str, Any], namespace: str) -> JsonDict:
 
 def _wish(request: Mapping[str, str]) -> str:
     """Return a request in a line."""
-    place = request.get("pool") or request.get("host", "") + request.get("path", "")
+    place = request.get("pool") or request.get("host", "") + (request.get("target") or request.get("path", ""))
     for field_name, verb in (("tool", "call tool"), ("model", "use model")):
         if request.get(field_name):
             return f"{verb} {request[field_name]} at {place}"
@@ -115,7 +117,7 @@ def record(item: JsonDict, now: float) -> dict[str, Any]:
         "tenant": spec.get("tenant", ""),
         "ticket": item["metadata"]["name"],
         "principal": {"id": spec["principal"], "actors": spec.get("actors") or []},
-        "request": {name: text for name, text in (spec.get("request") or {}).items() if name != "arguments"},
+        "request": {name: text for name, text in (spec.get("request") or {}).items() if name not in PRIVATE},
         "by": given["by"],
         "answered": answered_at(item),
         "until": given["until"],

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Protocol
 
 import grpc
+import structlog
 
 from muster_gateway.config import Config
 from scheduler.common import admission_names
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.certificates import secrets
 from scheduler.common.http import tls
 
 RETRY_S = 2.0
+
+log = structlog.get_logger()
 
 WEBHOOKS = (
     ("mutatingwebhookconfigurations", admission_names.POOLS),
@@ -41,6 +45,26 @@ async def supplied(config: Config, api: client.Client | None) -> AsyncIterator[C
     )
     async with keeper.renewing(RETRY_S):
         yield config.model_copy(update={"tls_certificate": str(folder / "tls.crt"), "tls_key": str(folder / "tls.key")})
+
+
+async def publish_ca(config: Config, api: client.Client | None) -> None:
+    """Copy the CA's certificate into a ConfigMap, until cancelled: gateways must not read the Secret, which has keys."""
+    if not config.ca_config_map or not config.tls_certificate or api is None:
+        return
+    path, problem = paths.of("v1", "configmaps", config.namespace, config.ca_config_map), ""
+    while True:
+        try:
+            data = {"ca.crt": Path(config.tls_certificate).with_name("ca.crt").read_text()}
+            present = await api.get(path)
+            if present.get("data") != data:
+                with contextlib.suppress(errors.Conflict):  # another replica was first
+                    await api.replace(path, present | {"data": data})
+            problem = ""
+        except errors.FAILED as error:
+            if str(error) != problem:
+                problem = str(error)
+                log.warning("the CA is not published", config_map=config.ca_config_map, problem=problem)
+        await asyncio.sleep(secrets.LOOK_S)
 
 
 class Named(Protocol):

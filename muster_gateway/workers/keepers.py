@@ -13,12 +13,13 @@ from pathlib import Path
 from typing import Any
 
 import prometheus_client
+import structlog
 
 from muster_gateway.audit import records
 from muster_gateway.config import Config
-from muster_gateway.costs import gpu_accounts
+from muster_gateway.costs import gpu_accounts, ledger_stores
 from muster_gateway.endpoints import pool_watches
-from muster_gateway.policies import compiled_policies
+from muster_gateway.policies import compiled_policies, policy_checks
 from muster_gateway.principals import trust_sources
 from muster_gateway.workers import (
     approval_files,
@@ -34,6 +35,8 @@ from muster_gateway.workers import (
 from muster_gateway.workers.spans import startup
 from scheduler.common.apiserver import client
 from scheduler.common.http import listeners
+
+log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
@@ -57,6 +60,7 @@ class Keeper:
     _has_policy: asyncio.Event = field(default_factory=asyncio.Event)
     _trust: asyncio.Task[None] | None = None
     _keys: Mapping[str, Any] | None = None
+    _faults: prometheus_client.Gauge = field(init=False)
 
     def __post_init__(self) -> None:
         self.run_folder = Path(self.config.run_folder)
@@ -66,6 +70,7 @@ class Keeper:
         for folder in (metrics, self.run_folder / tickets.FOLDER):
             folder.mkdir(mode=0o700, exist_ok=True)
         self.supervisor = supervisors.Supervisor(self.config, metrics)
+        self._faults = policy_files.fault_gauge(self.registry)
 
     async def run(self) -> None:
         """Keep the gateway's side of Muster running until cancelled."""
@@ -76,6 +81,9 @@ class Keeper:
             self.audit.folder / "budgets.json",
             lambda value, now: self.publish("budgets", value, now),
             self.config.replicas,
+            delay_s=self.config.accounts_delay_s,
+            writer=self.audit.integrator.checkpoint.origin,  # outlasts a restart, as the disk does
+            store=self._ledger_store(),
         )
         app = operations.app(self.supervisor, self.registry)
         web = listeners.new(app, self.config.host, self.config.operations_port)
@@ -89,6 +97,7 @@ class Keeper:
                 group.create_task(self._follow_approvals())
                 group.create_task(self.accounts.run(self.run_folder, lambda: self._present().document.spec))
                 group.create_task(self.supervisor.run())
+                group.create_task(certificates.publish_ca(self.config, self.api))
         finally:
             for server in getattr(web, "servers", ()):  # its task was cancelled before it could close them
                 server.close()
@@ -97,6 +106,14 @@ class Keeper:
             self.audit.close()
             if spans is not None:
                 await asyncio.to_thread(spans.close)
+
+    def _ledger_store(self) -> ledger_stores.Store | None:
+        """Return where all replicas find the accounts; None for this replica's own disk."""
+        if self.api is not None:
+            return ledger_stores.ConfigMap(self.api, self.config.namespace, f"{self.config.service}-accounts")
+        if self.config.cluster_file and self.config.replicas > 1:
+            return ledger_stores.File(Path(f"{self.config.cluster_file}.accounts"))
+        return None
 
     def publish(self, topic: str, value: Any, now: float) -> None:
         """Hand a state to the workers."""
@@ -113,6 +130,10 @@ class Keeper:
         now = time.time()
         await self.audit.journal.append(records.policy(policy.digest, policy.text, now))
         self.publish("policy", {"file": self.config.policy, "text": policy.text}, now)
+        faults = policy_checks.faults(self.config.policy, policy)
+        self._faults.set(len(faults))
+        for fault in faults:
+            log.error("the policy is in force, but `policy check` refuses it", problem=str(fault))
         former, self.policy = self.policy, policy
         if former is None or former.document.spec.trust != policy.document.spec.trust:
             if self._trust is not None:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import prometheus_client
 import structlog
 
 from muster_gateway.policies import compiled_policies, policy_documents
@@ -14,6 +15,13 @@ from scheduler.common import document
 REREAD_S = 2.0
 
 log = structlog.get_logger()
+
+
+def fault_gauge(registry: prometheus_client.CollectorRegistry) -> prometheus_client.Gauge:
+    """Return the metric of what ``policy check`` finds in the policy that is in force."""
+    return prometheus_client.Gauge(
+        "muster_gateway_policy_faults", "Faults that `policy check` finds in the policy in force.", registry=registry
+    )
 
 
 async def follow(path: Path, changed: Callable[[compiled_policies.CompiledPolicy], Awaitable[None]]) -> None:

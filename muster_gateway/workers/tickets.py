@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from muster_gateway.authorisation.decisions import Decision
-from muster_gateway.policies import policy_documents
+from muster_gateway.policies import policy_documents, request_details
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.workers import state_files
 
@@ -40,16 +40,9 @@ class Tickets:
             "rule": decision.rule,
             "valid_s": approval.valid_s,
             "uses": approval.uses,
-            "request": {
-                "method": request.method,
-                "host": request.host,
-                "path": request.path,
-                "pool": request.pool,
-                "model": request.model,
-                "tool": request.tool,
-                "action": request.action,
-                "arguments": request.arguments,
-            },
         }
+        fields = ("method", "host", "path", "pool", "model", "tool", "action", "arguments")
+        asked = {name: getattr(request, name) for name in fields} | dict(decision.details)
+        ticket["request"] = {name: request_details.shown(text) for name, text in asked.items()}
         state_files.replace(path, ticket)
         self._written.add(decision.ticket)

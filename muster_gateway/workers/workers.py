@@ -22,7 +22,7 @@ import structlog
 
 from muster_gateway.admission import webhooks
 from muster_gateway.audit import journals
-from muster_gateway.authorisation import bodies, deciders, endpoint_hooks, envoy_checks, http_programs
+from muster_gateway.authorisation import bodies, deciders, decisions, endpoint_hooks, envoy_checks, http_programs
 from muster_gateway.config import Config
 from muster_gateway.costs import access_logs, served_requests
 from muster_gateway.policies import approval_uses, rate_limits
@@ -64,6 +64,13 @@ class Worker:
         states = state_files.StateFiles(run_folder, published.listeners(), published.known.confirmed)
         states.refresh()
         served = served_requests.ServedRequests(journal, lambda: published.hints, run_folder / served_requests.SOCKET)
+        counted = meters.Meters(prometheus_client.REGISTRY)
+
+        def decided(hook: str, decision: decisions.Decision, seconds: float) -> None:
+            counted.decided(hook, decision, seconds)
+            if hook == "authorisation" and decision.outcome == "allowed":
+                served.allowed(decision.pool)
+
         decider = deciders.Decider(
             published.known,
             journal,
@@ -71,7 +78,7 @@ class Worker:
             self._approval_uses(run_folder),
             tickets.Tickets(run_folder / tickets.FOLDER).ask,
             self.config.replicas,
-            meters.Meters(prometheus_client.REGISTRY).decided,
+            decided,
         )
         services = _Services(
             envoy_checks.Authorization(decider),

@@ -7,6 +7,9 @@ from scheduler.kubectl import tables, views
 from scheduler.model import names
 
 PLURAL = "approvals"
+DETAILS = ("target", "headers", "body", "context")
+"""What else an answer holds for; too long for a column."""
+
 AUTHENTICATION = "authentication.k8s.io/v1"
 
 
@@ -71,6 +74,13 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
         for item in answer["approvals"]
     ]
     paper.table(["TICKET", "STATE", "BY", "AGE", "PRINCIPAL", "WANTS", "ARGUMENTS"], rows)
+    for item in answer["approvals"]:
+        request = item["spec"].get("request") or {}
+        if not _state(item) and not request.keys().isdisjoint(DETAILS):
+            paper.line("")
+            paper.line(f"{item['metadata']['name']} also covers:")
+            for name in filter(request.get, DETAILS):
+                paper.line(f"  {name}: {request[name]}")
 
 
 def sentence(paper: tables.Paper, item: JsonObject) -> None:

@@ -182,6 +182,7 @@ OPEN = {
     "podLabels",
     "podAnnotations",
     "dashboardAnnotations",
+    "serviceAccountAnnotations",
 }
 """Values that go into an object of Kubernetes as they are."""
 

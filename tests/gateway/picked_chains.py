@@ -28,20 +28,22 @@ def running(folder: Path, cluster: clusters.Cluster | None = None, **named: Any)
         site = cluster or stack.enter_context(clusters.Cluster().start())
         models = ports.one()
         stack.callback(_remove, site)
-        _apply(site, models)
         parts = process.Group(folder / "picker")
         stack.callback(parts.close)
-        port, health, metrics = ports.free(3)
-        options = {"pool-name": POOL, "pool-namespace": NAMESPACE, "kubeconfig": site.kubeconfig}
-        options |= {"grpc-port": port, "grpc-health-port": health, "metrics-port": metrics, "secure-serving": "false"}
-        argv = [
-            build.binary("lwepp"),
-            *(f"--{name}={value}" for name, value in options.items()),
-            "--zap-log-level=error",
-        ]
-        parts.start("lwepp", argv, ready=lambda: _is_serving(health), deadline_s=patient(30))
+        port = start_picker(site, parts, models)
         setting = f"--kubeconfig={site.kubeconfig}"
         yield stack.enter_context(chains.running(folder, picker=port, models=models, settings=(setting,), **named))
+
+
+def start_picker(site: clusters.Cluster, parts: process.Group, models: int) -> int:
+    """Create the pool whose servers have a port, start its picker, and return the picker's port."""
+    _apply(site, models)
+    port, health, metrics = ports.free(3)
+    options = {"pool-name": POOL, "pool-namespace": NAMESPACE, "kubeconfig": site.kubeconfig}
+    options |= {"grpc-port": port, "grpc-health-port": health, "metrics-port": metrics, "secure-serving": "false"}
+    argv = [build.binary("lwepp"), *(f"--{name}={value}" for name, value in options.items()), "--zap-log-level=error"]
+    parts.start("lwepp", argv, ready=lambda: _is_serving(health), deadline_s=patient(30))
+    return port
 
 
 def _apply(site: clusters.Cluster, port: int) -> None:
@@ -90,8 +92,7 @@ def _apply(site: clusters.Cluster, port: int) -> None:
         for result in claim["allocation"]["devices"]["results"]:
             del result["tolerations"]
         statuses.append((f"resourceclaim/{name}-gpu", claim))
-    for item in items:
-        site.kubectl("apply", "--server-side", "-f", "-", stdin=yaml.safe_dump(item))
+    site.kubectl("apply", "--server-side", "-f", "-", stdin=yaml.safe_dump_all(items))
     for name, status in statuses:
         patch = json.dumps({"status": status})
         site.kubectl("patch", name, "-n", NAMESPACE, "--subresource=status", "--type=merge", "-p", patch)

@@ -54,8 +54,23 @@ class Replica:
                 await asyncio.sleep(0.1)
 
 
+@dataclass(frozen=True, slots=True)
+class Ports:
+    """Where a replica answers."""
+
+    shared: int
+    worker: int
+    http: int
+    operations: int
+
+
 def start(home: clusters.Cluster, parts: process.Group, folder: Path) -> int:
     """Start a replica, and return its port for HTTP."""
+    return started(home, parts, folder).http
+
+
+def started(home: clusters.Cluster, parts: process.Group, folder: Path) -> Ports:
+    """Start a replica."""
     folder.mkdir()
 
     def read(kind: str, name: str) -> Any:
@@ -70,8 +85,9 @@ def start(home: clusters.Cluster, parts: process.Group, folder: Path) -> int:
     options |= {"policy": folder / "policy.yaml", "audit": folder / "audit", "run-folder": folder / "run"}
     words = [f"--{name}={value}" for name, value in options.items()]
     argv = [Path(sys.executable).with_name(container["command"][0]), *container["command"][1:], *words]
-    parts.start(folder.name, argv, ready=lambda: chains.is_ready(operations), deadline_s=patient(60))
-    return web
+    settings = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    parts.start(folder.name, argv, settings, ready=lambda: chains.is_ready(operations), deadline_s=patient(60))
+    return Ports(shared, own, web, operations)
 
 
 def _kubeconfig(home: clusters.Cluster, folder: Path) -> Path:

@@ -17,6 +17,7 @@ import aiohttp
 import pytest
 
 from muster_gateway.audit import logs
+from muster_gateway.endpoints import envoy_configs
 from tests.gateway import chains
 from tests.gateway.principals import dpop_proofs
 from tests.patience import patient, until
@@ -102,8 +103,8 @@ def test_what_a_body_asks_for_is_known_or_the_refusal_says_how(chain: chains.Cha
     for model, status in (("whisper", 200), ("whisper-draft", 403)):
         assert chain.ask("/v1/audio/transcriptions", token, field.format(model).encode(), **form).status == status
     assert chain.ask("/v1/responses/1/cancel", token, b"").status == 200
-    refused = chain.ask(token=token, body={**BODY, "prompt": "x" * (1 << 21)})
-    assert (refused.status, "max_request_bytes" in refused.content()["message"]) == (403, True)
+    refused = chain.ask(token=token, body={**BODY, "prompt": "x" * envoy_configs.BODY_BYTES})
+    assert (refused.status, "max_request_bytes" in refused.content()["message"]) == (413, True)
 
 
 def test_a_copy_of_a_signed_request_is_refused(chain: chains.Chain) -> None:

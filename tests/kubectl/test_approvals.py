@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -9,8 +10,10 @@ from typing import Any
 import pytest
 import yaml
 
+from muster_gateway.policies import request_details
 from muster_gateway.workers import approval_objects
 from scheduler.common.apiserver import client, paths
+from scheduler.kubectl import approvals, tables
 from tests import testbed
 from tests.kubectl import plugin
 from tests.testbed import embedded
@@ -55,6 +58,18 @@ async def test_a_ticket_is_answered_once(kubeconfig: Path) -> None:
     assert said.code == 1 and "alice has answered it: Approved" in said.err
     said = await plugin.call("approve", "t-3", "--kubeconfig", kubeconfig)
     assert said.code == 4 and "there is no such ticket" in said.err
+
+
+def test_an_approver_sees_query_headers_and_body() -> None:
+    request = {"method": "POST", "path": "/load", "target": "/load?force=1", "body": "x" * 20_000 + "end"}
+    ticket = {"ticket": "t-1", "asked": 0, "principal": "planner", "actors": [], "tenant": "", "rule": "load"}
+    item = approval_objects.from_ticket(ticket | {"valid_s": 600, "uses": 1, "request": request}, "muster-system")
+    item["metadata"]["creationTimestamp"] = item["spec"]["asked"]
+    out = io.StringIO()
+    approvals.table(tables.Paper(out, False), {"approvals": [item]})
+    assert "target: /load?force=1" in out.getvalue()
+    assert request["body"] in out.getvalue().replace("\n", "")
+    assert approvals.DETAILS == request_details.NAMES
 
 
 async def test_what_waits_is_listed_first_with_its_arguments(kubeconfig: Path) -> None:

@@ -17,6 +17,44 @@ groups:
             The endpoint picker did not follow the hint, so tenants share servers that should be apart. Save the gateway's
             configuration (/config_dump of Envoy's admin port) and run `muster-gateway envoy check FILE`: it names the setting
             that loses the hint, and the remedy. The log of muster-gateway has the decision id of each such request.
+      - alert: MusterRequestsUnreported
+        expr: max by (cluster, pool) (muster_gateway_unreported_seconds) > 120
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests to pool {{ $labels.pool }} are allowed, but the gateway never reports them as served"
+          description: >-
+            Nothing is charged, so no budget can refuse. Send the gateway's access log to Muster (docs/gateway-attach.md).
+      - alert: MusterRequestsIncomplete
+        expr: sum by (cluster, pool, missing) (increase(muster_gateway_incomplete_requests_total[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway loses the {{ $labels.missing }} of requests to pool {{ $labels.pool }}"
+          description: The log of muster-gateway says what follows from that. `muster-gateway envoy check` names the setting.
+      - alert: MusterAccountsStale
+        expr: max by (cluster) (muster_gateway_accounts_age_seconds) > 60
+        labels:
+          severity: warning
+        annotations:
+          summary: A replica of muster-gateway can't update the shared accounts
+          description: Its budgets miss what the other replicas hear. Its log has the API server's answer.
+      - alert: MusterPolicyFaults
+        expr: max by (cluster) (muster_gateway_policy_faults) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The gateway's policy has rules that can't mean what they say
+          description: A rule that should deny may allow. `muster-gateway policy check` names each line and its remedy.
+      - alert: MusterTokenBudgetLow
+        expr: >-
+          (sum by (cluster, tenant, over) (muster_gateway_budget_used_tokens)
+          / sum by (cluster, tenant, over) (muster_gateway_budget_tokens)) >= 0.9
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} has used {{ $value | humanizePercentage }} of its token budget"
+          description: "Beyond the budget, the policy says {{ $labels.over }} (`spec.tenants[].budget.over`)."
       - alert: MusterBudgetLow
         expr: >-
           (sum by (cluster, tenant, over) (muster_gateway_budget_used_gpu_hours)

@@ -32,8 +32,20 @@
         - sum by (tenant) (muster_gateway_budget_used_gpu_hours)
       legend: "{{tenant}}"
       empty: No tenant has a budget
+    - title: Part of the token budget that is used
+      query: >-
+        sum by (tenant, over) (muster_gateway_budget_used_tokens)
+        / sum by (tenant, over) (muster_gateway_budget_tokens)
+      legend: "{{tenant}}, then {{over}}"
+      unit: percentunit
+      empty: No tenant has a budget in tokens
 - title: Use
   panels:
+    - title: Tokens per minute
+      query: 60 * sum by (tenant) (rate(muster_gateway_tokens_total[5m]))
+      legend: "{{tenant}}"
+      stacked: true
+      empty: No tokens have been counted
     - title: Part of the GPU time that is idle
       query: >-
         sum by (pool) (rate(muster_gateway_gpu_seconds_total{tenant="(idle)"}[15m]))

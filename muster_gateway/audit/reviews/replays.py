@@ -63,7 +63,9 @@ def by_rules(record: Mapping[str, Any], policy: str) -> str | None:
     return "allowed" if before == "denied" else before
 
 
-_READ = frozenset({"method", "host", "path", "pool", "model", "tool", "action", "ambiguous", "unread", "context"})
+_READ = frozenset(
+    {"method", "host", "path", "pool", "model", "tool", "action", "ambiguous", "unread", "is_whole", "context"}
+)
 
 
 @functools.lru_cache(32)

@@ -60,7 +60,10 @@ async def over_http(decider, token: str, header: str = "", proof: str = "") -> t
     async def send(message) -> None:
         answers.append(message)
 
-    await http_checks.HttpChecks(decider)(scope, None, send)
+    async def receive():
+        return {"type": "http.request"}
+
+    await http_checks.HttpChecks(decider)(scope, receive, send)
     start, body = answers
     if start["status"] != 200:
         return start["status"], json.loads(body["body"])

@@ -39,7 +39,7 @@ async def test_a_body_that_does_not_end_is_no_request(tmp_path, monkeypatch: pyt
 
 async def test_a_body_that_is_too_large_may_name_a_forbidden_model(tmp_path) -> None:
     large = {"type": "http.request", "body": b" " * (bodies.LONGEST + 1), "more_body": True}
-    assert await answered(tmp_path, large) == [403]
+    assert await answered(tmp_path, large) == [413]
 
 
 async def test_a_client_that_is_gone_gets_no_answer(tmp_path) -> None:

@@ -97,7 +97,7 @@ async def test_both_forms_of_envoy_agree(tmp_path, who, path, body, status) -> N
     assert over_http.status == status
     if status != 200:
         denial, known = json.loads(response.denied_response.body), json.loads(content)
-        assert {**denial, "decision": ""} == {**known, "decision": ""}
+        assert json.dumps(denial).replace(denial["decision"], known["decision"]) == json.dumps(known)
         assert denial["decision"] != known["decision"]
 
 
@@ -204,6 +204,33 @@ async def test_authzen(tmp_path) -> None:
         assert [each["decision"] for each in (await several.json())["evaluations"]] == [True, False, True]
         few = await web.post("/access/v1/evaluations", json={**QUESTION, "evaluations": parts, "options": options})
         assert [each["decision"] for each in (await few.json())["evaluations"]] == [True, False]
+
+
+async def test_authzen_names_a_pool_and_a_model_in_one_question(tmp_path) -> None:
+    rule = 'request.pool == "ml/chat" && request.model == "llama"'
+    decider = setups.decider(tmp_path, READERS.replace('request.tool == "read"', rule))
+    decider.knowledge.hint = lambda pool, tenant, near: "abc"
+    async with client(decider) as web:
+        web.headers.update({"authorization": "Bearer gateway"})
+        for properties, decision in (({"model": "llama"}, True), ({"model": "x"}, False), ({"pool": "ml/x"}, None)):
+            resource = {"type": "pool", "id": "ml/chat", "properties": properties}
+            response = await web.post("/access/v1/evaluation", json={**QUESTION, "resource": resource})
+            assert (await response.json()).get("decision") is decision
+
+
+async def test_authzen_has_a_ticket_for_all_that_a_question_says(tmp_path) -> None:
+    changes = [
+        {},
+        {"context": {"amount": 5}},
+        {"context": {"amount": 6}},
+        {"action": {"name": "call-tool", "properties": {"amount": 5}}},
+        {"resource": {"type": "tool", "id": "pay", "properties": {"account": "a"}}},
+    ]
+    async with client(setups.decider(tmp_path)) as web:
+        web.headers.update({"authorization": "Bearer gateway"})
+        response = await web.post("/access/v1/evaluations", json={**QUESTION, "evaluations": changes * 2})
+        tickets = [each["context"]["ticket"] for each in (await response.json())["evaluations"]]
+    assert tickets[:5] == tickets[5:] and len(set(tickets)) == 5
 
 
 async def test_authzen_answers_the_other_parts_where_one_is_malformed(tmp_path) -> None:

@@ -1,9 +1,13 @@
 """From the gateway's access log to requests that used GPUs."""
 
+import asyncio
+
 import prometheus_client
 import pytest
 
-from muster_gateway.costs import access_logs
+from muster_gateway.audit import journals
+from muster_gateway.costs import access_logs, served_requests
+from muster_gateway.endpoints import hints
 from muster_gateway.protocols.access_log import access_log_pb2
 
 T = 1_800_000_000
@@ -71,6 +75,50 @@ async def test_a_server_outside_the_hint_is_an_incident(hint, host, is_outside):
     [request] = await recorded(entry(host, hint=hint))
     assert request.is_outside_hint is is_outside
     assert counted("outside_hint", tenant="research", pool="ml/chat") - before == is_outside
+
+
+@pytest.mark.parametrize(
+    ("metadata", "tokens"),
+    [
+        ({"muster.usage": {"prompt": 10, "completion": 5, "total": 15, "chunks": 7}}, (10, 5, "usage")),
+        ({"muster.usage": {"input": 10, "output": 5}}, (10, 5, "usage")),
+        ({"muster.usage": {"total": 15}}, (15, 0, "usage")),
+        ({"muster.usage": {"chunks": 7}}, (100, 7, "estimate")),
+        ({"muster.usage": {"chunks": 0, "prompt": float("inf")}}, (0, 0, "usage")),
+        ({"io.envoy.ai_gateway": {"llm_input_token": 3, "llm_output_token": 4}}, (3, 4, "gateway")),
+        ({}, None),
+    ],
+)
+async def test_tokens_of_a_request_that_has_ended(metadata, tokens):
+    logged = entry()
+    logged.request.request_body_bytes = 400
+    for namespace, values in metadata.items():
+        logged.common_properties.metadata.filter_metadata[namespace].update(values)
+    assert (await recorded(logged))[0].tokens == access_logs.Tokens(), "fetching a stored answer costs none"
+    logged.request.request_method = access_logs.POST
+    assert (await recorded(logged))[0].tokens == (tokens and access_logs.Tokens(*tokens))
+    logged.common_properties.access_log_type = access_logs.PERIODIC
+    assert (await recorded(logged))[0].tokens == access_logs.Tokens()
+
+
+async def test_a_long_request_is_handed_over_in_parts_and_what_the_gateway_lost_is_named(tmp_path):
+    known = hints.Hints.load({"pools": {"ml/chat": {"endpoints": [{"address": "10.0.0.1:8000", "uid": "a"}]}}})
+    running, ended = entry(), entry()
+    running.common_properties.access_log_type, running.common_properties.duration.seconds = access_logs.PERIODIC, 5
+    ended.request.request_method = access_logs.POST
+    journal = journals.Journal.open(tmp_path, "test", durable=False)
+    served = served_requests.ServedRequests(journal, lambda: known, tmp_path / "nobody")
+    served.served(await recorded(running, ended, entry(pool="", decision="d2")))
+    reports = [served_requests.Report(*use) for use in served._uses]
+    await asyncio.gather(*served._tasks)
+    served._flush.cancel()
+    served._socket.close()
+    journal.close()
+    assert [(each.start - T, each.end - T, each.is_successful, each.missing) for each in reports] == [
+        (0.5, 5.5, False, []),
+        (5.5, 6.5, True, ["hint", "tokens"]),
+        (0.5, 6.5, True, ["pool"]),
+    ]
 
 
 async def test_refused_requests_used_nothing_and_those_without_a_decision_are_counted():

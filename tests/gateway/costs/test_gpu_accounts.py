@@ -30,7 +30,7 @@ def test_use_and_budget_are_metrics_while_there_is_a_budget(tmp_path):
         labels = {"tenant": "research", "over": "refuse"}
         return [registry.get_sample_value(name, labels) for name in families]
 
-    assert values() == [4, 2]
+    assert values() == [8, 4]
     assert published[-1]["research"]["refuse"]
     assert registry.get_sample_value("muster_gateway_budget_gpu_hours", {"tenant": "sales", "over": "warn"}) is None
     account.close(NOW + 3600, spec({"name": "research"}))

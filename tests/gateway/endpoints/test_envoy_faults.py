@@ -9,7 +9,8 @@ import yaml
 from muster_gateway import cli, config
 from muster_gateway.authorisation import headers
 from muster_gateway.commands import envoy
-from muster_gateway.endpoints import envoy_configs, envoy_faults
+from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
+from muster_gateway.policies import policy_documents
 
 PLACES = {
     "listener": ("127.0.0.1", 8080),
@@ -122,9 +123,62 @@ STREAM_SLIPS = [
 OVER_HTTP = envoy_configs.bootstrap(envoy_configs.Gateway(**PLACES, over_http=(("127.0.0.1", 9451),)))
 
 
-@pytest.mark.parametrize("config", [ONE_HOOK, BY_STREAM, OVER_HTTP])
+CHART = {"workers": (("muster-gateway.muster-system.svc", 9460),), "mcp_servers": (("tools.ml", 80),)}
+WITH_MCP = envoy_configs.bootstrap(
+    envoy_configs.Gateway(**PLACES | CHART, muster_tls=envoy_configs.MusterTls("ca", "m"))
+)
+NO_POOL = envoy_configs.bootstrap(envoy_configs.Gateway(**PLACES | {"pool": "", "picker": None}))
+SPEC = policy_documents.PolicySpec.model_validate(
+    {
+        "tenants": [{"name": "a", "tokensPerMinute": 5, "budget": {"gpuHours": 1}}],
+        "rules": [{"name": "all", "when": "true", "approval": {}}],
+    }
+)
+
+
+@pytest.mark.parametrize("config", [ONE_HOOK, BY_STREAM, OVER_HTTP, WITH_MCP, NO_POOL])
 def test_the_example_has_no_fault(config):
-    assert envoy_faults.faults(config) == []
+    assert envoy_faults.faults(config, reads_body=True) + envoy_limits.faults(config, SPEC) == []
+
+
+def cluster(config, name):
+    return next(each for each in config["static_resources"]["clusters"] if each["name"] == name)
+
+
+def forget_served(config):
+    del cluster(config, "models")["load_balancing_policy"]["policies"][0]["typed_extension_config"]["typed_config"][
+        "selected_host_key"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("slip", "problem"),
+    [
+        (lambda config: cluster(config, "picker").pop("circuit_breakers"), "1,024"),
+        (lambda config: cluster(config, "models").pop("circuit_breakers"), "1,024"),
+        (lambda config: cluster(config, "muster").pop("transport_socket"), "serves TLS"),
+        (lambda config: manager(config).pop("stream_idle_timeout"), "after 300 s"),
+        (lambda config: manager(config).update(path_with_escaped_slashes_action="REJECT_REQUEST"), "%2F"),
+        (lambda config: manager(config).update(access_log=[]), "no budget can refuse"),
+        (lambda config: manager(config).pop("access_log_options"), "only the last minute"),
+        (lambda config: manager(config)["http_filters"].pop(-2), "counts tokens"),
+        (
+            lambda config: filters(config)["authorisation"]["with_request_body"].update(max_request_bytes=1 << 20),
+            "picture",
+        ),
+        (lambda config: filters(config)["authorisation"]["with_request_body"].pop("pack_as_bytes"), "binary"),
+        (
+            lambda config: filters(config)["authorisation"].update(allowed_headers={"patterns": [{"exact": "a"}]}),
+            "approval",
+        ),
+        (forget_served, "x-gateway-destination-endpoint-served"),
+    ],
+)
+def test_what_does_not_suit_inference_or_loses_the_accounts_is_found(slip, problem):
+    changed = copy.deepcopy(WITH_MCP)
+    slip(changed)
+    [fault] = envoy_limits.faults(changed, SPEC)
+    assert problem in fault.problem
 
 
 @pytest.mark.parametrize(
@@ -140,7 +194,7 @@ def test_each_slip_is_found(config, slip, problem):
 def test_camel_case_is_read_as_envoy_reads_it():
     def camel(value):
         if isinstance(value, dict):
-            return {envoy_faults._camel(key) if "." not in key else key: camel(item) for key, item in value.items()}
+            return {envoy_parts.camel(key) if "." not in key else key: camel(item) for key, item in value.items()}
         return [camel(item) for item in value] if isinstance(value, list) else value
 
     assert envoy_faults.faults(camel(ONE_HOOK)) == []
@@ -176,7 +230,7 @@ def test_rules_about_models_need_an_envoy_that_shows_bodies(tmp_path, capsys):
 def hide(name):
     def slip(config):
         patterns = filters(config)["authorisation"]["allowed_headers"]["patterns"]
-        patterns[:] = [pattern for pattern in patterns if pattern["exact"] != name]
+        patterns[:] = [{"exact": shown} for shown in envoy_configs.BODY_HEADERS if shown != name]
 
     return slip
 
@@ -237,6 +291,13 @@ def test_the_printed_example_is_right(tmp_path, capsys):
     assert envoy_faults.faults(yaml.safe_load(text)) == []
     assert "address: fd00::1" in text and "pool: ml/chat" in text
     assert cli.main(["envoy", "example", *arguments, "--worker", "9460"]) == 2
+
+
+def test_the_example_needs_neither_pool_nor_picker_and_finds_the_chart(capsys):
+    assert cli.main(["envoy", "example", "--server", "tools.ml:80", "--muster-ca", "ca.crt"]) == 0
+    printed = yaml.safe_load(capsys.readouterr().out)
+    assert "hint" not in filters(printed) and "address: muster-gateway.muster-system.svc" in yaml.dump(printed)
+    assert cli.main(["envoy", "example", "--server", "tools.ml:80", "--picker", "epp:9002"]) == 2
 
 
 def test_the_example_knows_the_workers_of_a_plain_start():

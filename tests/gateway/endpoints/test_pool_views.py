@@ -164,3 +164,11 @@ def test_a_server_of_several_pods_has_the_devices_of_all():
     [endpoint] = known.values()
     assert (endpoint["gpus"], endpoint["gpu_milli"]) == ([f"GPU-n{i}-0" for i in range(3)], 3000)
     assert endpoint["fault"] == "NoExecute" and "numa" not in endpoint
+
+
+def test_gpus_of_a_device_plugin_are_charged_too():
+    pod = objects.pod("a", "10.0.0.1")
+    limits = ({"nvidia.com/gpu": "2", "cpu": "8"}, {"nvidia.com/mig-3g.40gb": 1})
+    pod["spec"]["containers"] = [{"resources": {"limits": each}} for each in limits]
+    view = pool_views.view(pool_views.ClusterObjects([objects.pool()], [pod]))
+    assert view["pools"]["ml/chat"]["endpoints"][0]["gpu_milli"] == 2428

@@ -252,4 +252,4 @@ def test_certificate_and_service_account_token_of_one_pod_agree() -> None:
 
 
 def test_a_right_certificate_does_not_make_good_for_a_wrong_token() -> None:
-    assert refusal(bearer("nonsense", peer=PLANNER)) == "malformed"
+    assert refusal(bearer("non.sense", peer=PLANNER)) == "malformed"

@@ -14,7 +14,7 @@ from dra_driver.metrics import dcgm, otel, own, work
 from muster_gateway.authorisation import decisions
 from muster_gateway.costs import access_logs, gpu_accounts
 from muster_gateway.policies import policy_documents
-from muster_gateway.workers import meters
+from muster_gateway.workers import meters, policy_files
 from muster_gateway.workers.spans import exports
 from scheduler.common.telemetry import span_exports
 from tests.service.metrics import quota_file
@@ -103,15 +103,17 @@ def gateway(folder: Path) -> Iterable[metrics_core.Metric]:
     policy = policy_documents.PolicySpec.model_validate(
         {
             "pools": [{"name": "ml/chat", "gpuHourCost": 2}],
-            "tenants": [{"name": "research", "budget": {"gpuHours": 4}}],
+            "tenants": [{"name": "research", "budget": {"gpuHours": 4, "tokens": 100}}],
             "rules": [{"name": "all", "when": "true"}],
         }
     )
-    costs.used([("uid", "research", "ml/chat", 0.0, 1.0, True)])
-    for now in (0.0, 3600.0, 7200.0):  # an hour is booked with the end of the next one
+    costs.used([("uid", "research", "ml/chat", 0.0, 1.0, True, 5, 5, "usage", ["hint"])])
+    costs.allowed(["ml/other"])
+    for now in range(0, 100, 10):
         costs.close(now, policy)
     access_logs.OUTSIDE_HINT.labels("documented", "ml/chat")
     exports.counter(registry)
+    policy_files.fault_gauge(registry)
     yield from registry.collect()
     for counter in (access_logs.OUTSIDE_HINT, access_logs.UNDECIDED):
         yield from counter.collect()

@@ -65,6 +65,14 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterDriverNotRegistered": {"muster_dra_registered": (1, 0)},
     "MusterNodeHasTwoOwners": {"muster_dra_standing_by": (0, 1), "muster_dra_prepared_claims": (1, 1)},
     "MusterOutsideHint": {f"muster_gateway_outside_hint_total{POOL}": (None, 1)},
+    "MusterRequestsUnreported": {'muster_gateway_unreported_seconds{pool="ml/chat"}': (5, 121)},
+    "MusterRequestsIncomplete": {'muster_gateway_incomplete_requests_total{pool="ml/chat",missing="hint"}': (0, 9)},
+    "MusterAccountsStale": {"muster_gateway_accounts_age_seconds": (2, 61)},
+    "MusterPolicyFaults": {"muster_gateway_policy_faults": (0, 1)},
+    "MusterTokenBudgetLow": {
+        'muster_gateway_budget_used_tokens{tenant="ml",over="warn"}': (1, 95),
+        'muster_gateway_budget_tokens{tenant="ml",over="warn"}': (100, 100),
+    },
     "MusterBudgetLow": {**budget("research", 9.5)},
     "MusterBudgetUsedUp": {**budget("sales", 11)},
 }

@@ -71,7 +71,7 @@ spec:
                 uses: {type: integer, minimum: 1, description: How often the action may be done}
                 request:
                   type: object
-                  description: 'The request: method, host, path, pool, model, tool, action and arguments'
+                  description: 'The request: method, host, path, pool, model, tool, action, arguments, target, headers, body and context'
                   maxProperties: 16
                   additionalProperties: {type: string, maxLength: 65536}
             status:

@@ -23,7 +23,7 @@ spec:
       {{- end }}
   egress:
     - ports:
-        {{- range .Values.networkPolicy.toPorts }}
+        {{- range concat .Values.networkPolicy.toPorts (.Values.gateway.toPorts | default list) }}
         - {protocol: TCP, port: {{ . }}}
         {{- end }}
     - ports:

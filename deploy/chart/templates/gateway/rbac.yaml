@@ -4,6 +4,9 @@ kind: ServiceAccount
 metadata:
   name: muster-gateway
   namespace: {{ .Release.Namespace }}
+  {{- with .Values.gateway.serviceAccountAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 ---
 # What the endpoints of pools depend on, and what scheduler and driver decided.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -45,6 +48,10 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [muster-gateway-accounts, muster-gateway-ca]
+    verbs: [update]
   {{- if eq .Values.certificates.source "muster" }}
   - apiGroups: [""]
     resources: [secrets]

@@ -34,7 +34,23 @@ metadata:
   name: muster-gateway-policy
   namespace: {{ .Release.Namespace }}
 data:
-  policy.yaml: |
-    {{- if not .Values.gateway.policy }}{{ fail "gateway.policy: give a GatewayPolicy (docs/gateway.md)" }}{{ end }}
-    {{- toYaml .Values.gateway.policy | nindent 4 }}
+  policy.yaml: |2
+    {{- if eq (empty .Values.gateway.policy) (empty .Values.gateway.policyText) }}
+    {{- fail "gateway.policy: give a GatewayPolicy, either there or with --set-file gateway.policyText=FILE (docs/gateway.md)" }}
+    {{- end }}
+    {{- .Values.gateway.policyText | default (toYaml .Values.gateway.policy) | replace "\r" "" | trimPrefix "\ufeff" | nindent 4 }}
+---
+# Empty: the replicas keep their shared accounts here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-gateway-accounts
+  namespace: {{ .Release.Namespace }}
+---
+# Empty: the replicas copy their CA's certificate here, by which gateways verify them.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-gateway-ca
+  namespace: {{ .Release.Namespace }}
 {{- end }}

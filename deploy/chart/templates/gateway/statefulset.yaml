@@ -60,6 +60,7 @@ spec:
             - --replicas={{ .Values.gateway.replicas }}
             - --audit=/var/lib/muster-gateway/audit
             - --run-folder=/run/muster-gateway
+            - --ca-config-map=muster-gateway-ca
             {{- if eq .Values.certificates.source "muster" }}
             - --tls-secret=muster-gateway-tls
             {{- else }}
@@ -70,6 +71,10 @@ spec:
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             {{- with include "muster.settings" .Values.gateway.settings }}{{ . | trim | nindent 12 }}{{ end }}
+            {{- with .Values.gateway.env }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with .Values.gateway.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: envoy, containerPort: 9450}
             - {name: http, containerPort: 9451}
@@ -99,6 +104,7 @@ spec:
             {{- if ne .Values.certificates.source "muster" }}
             - {name: tls, mountPath: /etc/muster-gateway-tls, readOnly: true}
             {{- end }}
+            {{- with .Values.gateway.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: policy
           configMap: {name: muster-gateway-policy}
@@ -108,6 +114,7 @@ spec:
         - name: tls
           secret: {secretName: muster-gateway-tls, defaultMode: 0440}
         {{- end }}
+        {{- with .Values.gateway.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata: {name: audit}
       spec:

@@ -1,0 +1,84 @@
+"""A client's HTTP request as rules read it, whichever way the gateway has sent it.
+
+A server may take the method, the path or the model from more places than one. Where these disagree, Muster does not guess
+which one counts: the request is ambiguous.
+"""
+
+from __future__ import annotations
+
+import re
+import urllib.parse
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from muster_gateway.authorisation import bodies, forms
+from muster_gateway.policies import spellings
+from muster_gateway.policies.gateway_requests import GatewayRequest
+from muster_gateway.principals.principals import Credentials
+
+OVERRIDES = frozenset(
+    ("x-http-method-override", "x-http-method", "x-method-override", "x-original-url", "x-rewrite-url")
+)
+"""Headers by which web frameworks replace the method or the path."""
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """What a client sent; `target` is the path with its query, `content` what the gateway hands over of the body."""
+
+    method: str
+    host: str
+    target: str
+    headers: Mapping[str, str]
+    content: bytes = b""
+
+
+def read(
+    message: Message, body: bodies.Body, credentials: Credentials, route: Mapping[str, str], pool: str, traceparent: str
+) -> GatewayRequest:
+    """Return the request; `route` is what the gateway's route says of itself."""
+    sent = message.headers
+    written, _, query = message.target.partition("?")
+    path, doubt = spellings.read(written)
+    fields = [field.partition("=")[::2] for field in re.split("[&;]", query)] if query else []
+    parameters = [(urllib.parse.unquote_plus(name), urllib.parse.unquote_plus(value)) for name, value in fields]
+    if not OVERRIDES.isdisjoint(sent) or any(name.lower() == "_method" for name, _ in parameters):
+        doubt = "a header or query parameter overrides the method or the path; send the request without it"
+    unread = body.ambiguous or _disagreement(body, parameters, sent)
+    near = route.get("near", "")
+    return GatewayRequest(
+        method=message.method,
+        host=spellings.host(message.host),
+        path=path,
+        pool=pool,
+        model=body.model,
+        tool=body.tool,
+        action=body.action,
+        arguments=body.arguments,
+        near=sent.get(near, "") if near else "",
+        ambiguous=doubt,
+        unread=unread,
+        traceparent=traceparent or sent.get("traceparent", ""),
+        credentials=credentials,
+        context=route,
+        target=message.target,
+        headers=sent,
+        content=message.content,
+        is_whole=not body.ambiguous or body.is_whole,
+        is_too_large=bool(unread) and body in (bodies.CUT, bodies.TOO_LONG),
+    )
+
+
+def _disagreement(body: bodies.Body, parameters: list[tuple[str, str]], sent: Mapping[str, str]) -> str:
+    """Return how the query or a header contradicts the body, "" if none does."""
+    if body is bodies.NOT_READ:
+        return ""
+    if any(forms.means_model(name) and value != body.model for name, value in parameters):
+        return "the query names a model that the body does not; name it in the body alone"
+    method = "tools/call" if body.tool else body.action
+    if method and sent.get("mcp-method", method) != method:
+        return "the header mcp-method names another method than the body"
+    name = sent.get("mcp-name", body.tool)
+    if body.tool and body.tool.isascii() and name != body.tool:  # other names are encoded there
+        return "the header mcp-name names another tool than the body"
+    return ""

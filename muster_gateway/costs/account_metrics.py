@@ -1,0 +1,139 @@
+"""Metrics of the accounts. The sum over all replicas is the whole, of counters and of budgets alike."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import prometheus_client
+import structlog
+
+from muster_gateway.costs import accounts, served_requests
+from muster_gateway.policies.policy_documents import PolicySpec
+
+UNREPORTED_S = 120.0
+REMIND_S = 3600.0
+
+MISSING = {
+    "log": "requests are allowed but never reported as served, so nothing is charged and no budget can refuse; "
+    "send the gateway's access log to Muster",
+    "hint": "requests are served without their hint, so they can reach endpoints of other tenants and faulty GPUs; "
+    "give the endpoint picker Muster's hint",
+    "pool": "requests reach the pods of a pool by a route that does not name it, so they get no hint; "
+    "name the pool in the route's authorisation",
+    "tokens": "the gateway counts no tokens, so the tenant's limits in tokens can't refuse; add the filter that counts them",
+}
+
+log = structlog.get_logger()
+
+
+class AccountMetrics:
+    """The metrics, and the warnings about what the gateway does not deliver."""
+
+    def __init__(self, registry: prometheus_client.CollectorRegistry) -> None:
+        labels, budget = ["tenant", "pool"], ["tenant", "over"]
+        self._seconds = prometheus_client.Counter(
+            "muster_gateway_gpu_seconds",
+            "GPU-seconds of pools by the tenant whose requests used them; without a tenant, of nobody.",
+            labels,
+            registry=registry,
+        )
+        self._cost = prometheus_client.Counter(
+            "muster_gateway_cost", "Cost of these GPU-seconds by the policy's gpuHourCost.", labels, registry=registry
+        )
+        self._successful = prometheus_client.Counter(
+            "muster_gateway_successful_requests", "Requests that a server has answered.", labels, registry=registry
+        )
+        self._tokens = prometheus_client.Counter(
+            "muster_gateway_tokens",
+            "Tokens of requests (input) and answers (output), by where the count comes from.",
+            [*labels, "type", "source"],
+            registry=registry,
+        )
+        self._incomplete = prometheus_client.Counter(
+            "muster_gateway_incomplete_requests",
+            "Served requests whose pool, hint or tokens the gateway's configuration has lost.",
+            ["pool", "missing"],
+            registry=registry,
+        )
+        self._unreported = prometheus_client.Gauge(
+            "muster_gateway_unreported_seconds",
+            "For how long requests have been allowed without any being reported as served.",
+            ["pool"],
+            registry=registry,
+        )
+        self._age = prometheus_client.Gauge(
+            "muster_gateway_accounts_age_seconds",
+            "Since this replica has last exchanged its accounts with the others.",
+            registry=registry,
+        )
+        self._budgets = {
+            "used_gpu_hours": prometheus_client.Gauge(
+                "muster_gateway_budget_used_gpu_hours",
+                "This replica's part of the GPU-hours that a tenant has used; `over` is what happens beyond the budget.",
+                budget,
+                registry=registry,
+            ),
+            "gpu_hours": prometheus_client.Gauge(
+                "muster_gateway_budget_gpu_hours",
+                "This replica's part of a tenant's budget in GPU-hours.",
+                budget,
+                registry=registry,
+            ),
+            "used_tokens": prometheus_client.Gauge(
+                "muster_gateway_budget_used_tokens",
+                "This replica's part of the tokens that a tenant has used in the present period.",
+                budget,
+                registry=registry,
+            ),
+            "tokens": prometheus_client.Gauge(
+                "muster_gateway_budget_tokens",
+                "This replica's part of a tenant's budget in tokens.",
+                budget,
+                registry=registry,
+            ),
+        }
+        self._warned: dict[tuple[str, str], float] = {}
+
+    def served(self, report: served_requests.Report, limits_tokens: bool) -> None:
+        """Count a request; missing tokens matter only where its tenant has a limit."""
+        if report.is_successful:
+            self._successful.labels(report.tenant, report.pool).inc()
+        for kind, count in (("input", report.input_tokens), ("output", report.output_tokens)):
+            if count:
+                self._tokens.labels(report.tenant, report.pool, kind, report.source).inc(count)
+        for missing in report.missing:
+            if missing != "tokens" or limits_tokens:
+                self._incomplete.labels(report.pool, missing).inc()
+                self._warn(missing, report.pool, report.end)
+
+    def charged(self, bookings: Iterable[accounts.Booking], spec: PolicySpec) -> None:
+        """Count the GPU time that this replica has charged."""
+        prices = {pool.name: pool.gpu_hour_cost for pool in spec.pools}
+        for booking in bookings:
+            seconds = booking.amount / accounts.GPU_SECOND
+            self._seconds.labels(booking.tenant, booking.pool).inc(seconds)
+            if price := prices.get(booking.pool, 0.0):
+                self._cost.labels(booking.tenant, booking.pool).inc(seconds / 3600 * price)
+
+    def budgets(self, view: Mapping[str, Mapping[str, Any]], spec: PolicySpec, replicas: int) -> None:
+        """Show the budgets. All replicas know the same, so each shows an equal part."""
+        for name, gauge in self._budgets.items():
+            gauge.clear()  # tenants and their budgets come and go with the policy
+            for tenant in spec.tenants:
+                if tenant.budget is not None and name in view[tenant.name]:
+                    gauge.labels(tenant.name, tenant.budget.over).set(view[tenant.name][name] / replicas)
+
+    def health(self, unreported: Mapping[str, tuple[float, float]], exchanged: float, now: float) -> None:
+        """Show which pools the access log is silent about, and how old the accounts are."""
+        self._age.set(now - exchanged)
+        self._unreported.clear()
+        for pool, (since, _) in unreported.items():
+            self._unreported.labels(pool).set(now - since)
+            if now - since > UNREPORTED_S:
+                self._warn("log", pool, now)
+
+    def _warn(self, missing: str, pool: str, now: float) -> None:
+        if now >= self._warned.get((missing, pool), now):
+            self._warned[missing, pool] = now + REMIND_S
+            log.warning(MISSING[missing], pool=pool, details="muster-gateway envoy check")

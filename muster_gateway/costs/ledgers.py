@@ -1,0 +1,176 @@
+"""The one state of the accounts that all replicas share: open GPU time, what tenants have used, and who has written what.
+
+Each replica reads the ledger, adds what only it has heard, charges the GPU time that is old enough, and writes the ledger back
+unless another replica was first. So every second of a GPU is charged once, by whichever replica gets there, and no replica is
+special. A leader would need an election, a channel between the replicas, and a handover of what it alone has heard.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from muster_gateway.costs import accounts, budgets
+from muster_gateway.policies import policy_documents
+
+VERSION = 1
+INTERVAL_S = 10.0
+"""GPU time is shared out among tenants in intervals of this length. Each replica also writes at least this often."""
+
+ABSENT_S = 3 * INTERVAL_S
+DAY_S = 86_400.0
+LARGEST = 700_000
+"""Bytes; a ConfigMap holds 1 MiB."""
+
+
+@dataclass(slots=True)
+class Batch:
+    """What a replica has heard and the ledger lacks.
+
+    Attributes
+    ----------
+    name : str
+        Stays the same while a write is repeated, so that one whose answer was lost is not added twice.
+    tokens : Counter
+        By tenant.
+    allowed, reported : set of str
+        Pools ("" for routes without one) to which requests were allowed, and about which the access log has said something.
+    """
+
+    name: str = ""
+    uses: list[accounts.Use] = field(default_factory=list)
+    tokens: Counter[str] = field(default_factory=Counter)
+    allowed: set[str] = field(default_factory=set)
+    reported: set[str] = field(default_factory=set)
+
+    @property
+    def is_empty(self) -> bool:
+        """Return whether it has nothing for the ledger."""
+        return not (self.uses or self.tokens or self.allowed or self.reported)
+
+
+class Ledger(msgspec.Struct):
+    """The state; times are seconds since 1970.
+
+    Attributes
+    ----------
+    gpu_days, token_days : dict
+        By day and tenant, as in `budgets.Budgets`.
+    levels : dict
+        By tenant, the tokens that count against its limit per minute, and when they did. They drain at the limit's rate.
+    writers : dict
+        By replica, its last batch and when it wrote.
+    imported : list of str
+        Replicas whose file of budgets from before the ledger was added.
+    unreported : dict
+        By pool, when the first and the last request was allowed since the access log last reported one.
+    charge_from : float
+        After an outage, nothing is charged until the other replicas have had time to add what they have heard.
+    """
+
+    version: int = VERSION
+    gpu_time: accounts.State = msgspec.field(default_factory=accounts.State)
+    gpu_days: dict[str, dict[str, int]] = {}
+    token_days: dict[str, dict[str, int]] = {}
+    levels: dict[str, tuple[float, float]] = {}
+    writers: dict[str, tuple[str, float]] = {}
+    imported: list[str] = []
+    unreported: dict[str, tuple[float, float]] = {}
+    charge_from: float = 0.0
+
+    def add(
+        self,
+        batch: Batch,
+        servers: Mapping[str, accounts.Server],
+        tenants: Iterable[policy_documents.Tenant],
+        now: float,
+    ) -> None:
+        """Add a batch; `servers` are the model servers that there are now, by pod."""
+        gpu_time = accounts.Accounts(state=self.gpu_time)
+        if self.gpu_time.last is None or now - self.gpu_time.last / accounts.MICRO > DAY_S:
+            self.gpu_time.last = round(now * accounts.MICRO)
+        for use in batch.uses:
+            gpu_time.add(use)
+        gpu_time.extend((now // INTERVAL_S + 1) * INTERVAL_S, servers)
+        budgets.Budgets(tokens=self.token_days).add_tokens(batch.tokens, now)
+        limits = {tenant.name: tenant.tokens_per_minute for tenant in tenants if tenant.tokens_per_minute}
+        self.levels = {
+            name: (self._level(name, limit, now) + batch.tokens[name], now) for name, limit in limits.items()
+        }
+        for pool in batch.allowed:
+            self.unreported[pool] = (self.unreported.get(pool, (now, now))[0], now)
+        self.unreported = {
+            pool: times
+            for pool, times in self.unreported.items()
+            if pool not in batch.reported and now - times[1] < 3600
+        }
+
+    def sign(self, writer: str, batch: str, now: float) -> None:
+        """Note who writes."""
+        if self.writers and now - max(when for _, when in self.writers.values()) > ABSENT_S:
+            self.charge_from = now + INTERVAL_S
+        self.writers = {name: last for name, last in self.writers.items() if now - last[1] < DAY_S}
+        self.writers[writer] = (batch, now)
+
+    def charge(self, until: float, now: float) -> list[accounts.Booking]:
+        """Charge the GPU time before `until`, and return it."""
+        bookings = accounts.Accounts(state=self.gpu_time).book(until)
+        used = budgets.Budgets(self.gpu_days)
+        used.add(bookings, now)
+        self.gpu_days = used.days
+        return bookings
+
+    def import_days(self, writer: str, days: Mapping[str, Mapping[str, int]]) -> None:
+        """Add, once, what a replica had counted by itself."""
+        if days and writer not in self.imported:
+            self.imported.append(writer)
+            for day, amounts in days.items():
+                self.gpu_days[day] = dict(Counter(self.gpu_days.get(day)) + Counter(amounts))
+
+    def replicas(self, now: float) -> int:
+        """Return how many replicas write, at least one."""
+        return max(1, sum(now - when < ABSENT_S for _, when in self.writers.values()))
+
+    def view(self, tenants: list[policy_documents.Tenant], now: float) -> dict[str, Any]:
+        """Return topic ``budgets``. GPU time counts against a budget at once, also before it is charged."""
+        used = budgets.Budgets({day: dict(amounts) for day, amounts in self.gpu_days.items()}, self.token_days)
+        used.add(accounts.bookings(self.gpu_time.open), now)
+        states = used.view(tenants, now)
+        for tenant in tenants:
+            if (limit := tenant.tokens_per_minute) and (excess := self._level(tenant.name, limit, now) - limit) > 0:
+                state = states.setdefault(tenant.name, {"refuse": False})
+                state["limited_until"] = now + excess / limit * 60
+        return states
+
+    def _level(self, tenant: str, per_minute: int, now: float) -> float:
+        level, when = self.levels.get(tenant, (0.0, now))
+        return max(0.0, level - max(0.0, now - when) * per_minute / 60)
+
+
+_DECODER = msgspec.msgpack.Decoder(Ledger)
+
+
+def encode(ledger: Ledger) -> bytes:
+    """Return a ledger as it is stored."""
+    return zlib.compress(msgspec.msgpack.encode(ledger), 1)
+
+
+def decode(data: bytes) -> Ledger:
+    """Return a stored ledger; a new one for no data.
+
+    Raises
+    ------
+    ValueError
+    """
+    try:
+        ledger = _DECODER.decode(zlib.decompress(data)) if data else Ledger()
+    except zlib.error as error:
+        raise ValueError(f"the ledger is damaged: {error}") from None
+    if ledger.version != VERSION:
+        raise ValueError(f"the ledger has version {ledger.version}, which is not known")
+    return ledger

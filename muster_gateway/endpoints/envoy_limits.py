@@ -1,0 +1,111 @@
+"""Finds defaults of Envoy that suit web traffic and not inference, and settings without which Muster's accounts are wrong."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_parts
+from muster_gateway.endpoints.envoy_faults import Fault
+from muster_gateway.endpoints.envoy_parts import Part, type_of
+from muster_gateway.policies.policy_documents import PolicySpec
+
+DEFAULT_BREAKER, DEFAULT_IDLE_S, CLIENT_S = 1024, 300.0, 600.0
+CHART_PORTS = (443, 9450, *range(9460, 9524))
+
+
+def faults(value: Any, spec: PolicySpec | None = None) -> list[Fault]:
+    """Return the faults of a configuration; with a policy, also what its approvals and limits need."""
+    parts = envoy_parts.of(value)
+    managers = [part for part in parts if type_of(part.value).endswith(".HttpConnectionManager") and _asked(part)]
+    routes = [route for route, _, _ in envoy_parts.routes(parts)]
+    listed = [fault for manager in managers for fault in _of_manager(manager, routes)]
+    if spec is not None:
+        listed += [fault for manager in managers for fault in _of_policy(manager, spec)]
+    used = {part.get("envoy_grpc", "cluster_name") for manager in managers for part in _filter_parts(manager)}
+    used |= {route.get("route", "cluster") for route in routes}
+    for part in parts if managers else ():
+        if part.get("connect_timeout") or part.get("load_assignment") or part.get("eds_cluster_config"):
+            listed += _of_cluster(part, part.get("name") in used)
+        if type_of(part.value).endswith(".OverrideHost") and not part.get("selected_host_key"):
+            problem = f"the picker does not learn who served a request ({envoy_configs.SERVED})"
+            remedy = f"add selected_host_key: {{key: envoy.lb, path: [{{key: {envoy_configs.SERVED}}}]}}"
+            listed.append(Fault(part.place, problem, remedy))
+    return listed
+
+
+def _filter_parts(manager: Part) -> Iterator[Part]:
+    return envoy_parts.walk(manager.at("http_filters"), is_dump=False)
+
+
+def _asked(manager: Part) -> list[Part]:
+    return [part for part in _filter_parts(manager) if type_of(part.value).endswith(".ExtAuthz")]
+
+
+def _is_short(duration: Any) -> bool:
+    """Return whether an idle timeout ends before clients give up; 0 is none."""
+    try:
+        return 0 < float(str(duration or DEFAULT_IDLE_S).removesuffix("s")) < CLIENT_S
+    except ValueError:
+        return False
+
+
+def _of_manager(manager: Part, routes: list[Part]) -> Iterator[Fault]:
+    idle = manager.get("stream_idle_timeout")
+    if any(_is_short(route.get("route", "idle_timeout") or idle) for route in routes or [manager]):
+        problem = f"an answer that takes long to begin gets 504, by default after {DEFAULT_IDLE_S:.0f} s"
+        yield Fault((*manager.place, "stream_idle_timeout"), problem, f"set it to {envoy_configs.IDLE_S}s")
+    if manager.get("path_with_escaped_slashes_action") in ("REJECT_REQUEST", "UNESCAPE_AND_REDIRECT"):
+        problem = "models with a slash in their name (/v1/models/org%2Fname) can't be retrieved"
+        place = (*manager.place, "path_with_escaped_slashes_action")
+        yield Fault(place, problem, "set KEEP_UNCHANGED; Muster refuses other encoded slashes")
+    logs = [type_of(entry.get("typed_config")) for entry in manager.each("access_log")]
+    if not any(kind.endswith(".HttpGrpcAccessLogConfig") for kind in logs):
+        problem = "Muster is not told which requests were served, so nothing is charged and no budget can refuse"
+        yield Fault(
+            (*manager.place, "access_log"), problem, "add the access log `muster` of `muster-gateway envoy example`"
+        )
+    elif not manager.get("access_log_options", "access_log_flush_interval"):
+        problem = "only the last minute of a long request is charged"
+        remedy = f"set access_log_options: {{access_log_flush_interval: {envoy_configs.REPORT_S}s}}"
+        yield Fault((*manager.place, "access_log_options"), problem, remedy)
+    for config in _asked(manager):
+        body = config.at("with_request_body")
+        if 0 < int(body.get("max_request_bytes") or 0) <= envoy_configs.BUFFER_BYTES:
+            problem = "a request with a picture or audio is too large for rules about models"
+            yield Fault((*body.place, "max_request_bytes"), problem, f"set it to {envoy_configs.BODY_BYTES}")
+
+
+def _of_policy(manager: Part, spec: PolicySpec) -> Iterator[Fault]:
+    is_counted = any(word in str(manager.get("http_filters")) for word in (envoy_configs.USAGE, "io.envoy.ai_gateway"))
+    if any(tenant.limits_tokens for tenant in spec.tenants) and not is_counted:
+        problem = "no filter counts tokens, so the policy's limits in tokens can't refuse"
+        yield Fault(
+            (*manager.place, "http_filters"), problem, "add the filter `tokens` of `muster-gateway envoy example`"
+        )
+    for config in _asked(manager) if any(rule.approval for rule in spec.rules) else ():
+        if not envoy_faults.shows_all_headers(config):
+            problem = "an approval holds whatever the headers say that Muster is not shown"
+            yield Fault((*config.place, "allowed_headers"), problem, "add the pattern {safe_regex: {regex: .+}}")
+        body = config.at("with_request_body")
+        if body.value and config.get("grpc_service") and not body.get("pack_as_bytes"):
+            problem = "Envoy replaces binary parts of a body, so one approval can hold for two bodies"
+            yield Fault(body.place, problem, "set pack_as_bytes: true")
+
+
+def _of_cluster(cluster: Part, holds_requests: bool) -> Iterator[Fault]:
+    [limits, *_] = cluster.each("circuit_breakers", "thresholds") or [cluster.at("circuit_breakers")]
+    if holds_requests and min(int(limits.get(name) or 0) for name in envoy_configs.BREAKERS) <= DEFAULT_BREAKER:
+        problem = f"with more than {DEFAULT_BREAKER:,} open requests to {cluster.get('name')}, further ones get 503"
+        remedy = f"set {', '.join(envoy_configs.BREAKERS)} of its thresholds to {envoy_configs.OPEN_REQUESTS}"
+        yield Fault((*cluster.place, "circuit_breakers"), problem, remedy)
+    addresses = (part.at("socket_address") for part in envoy_parts.walk(cluster, is_dump=False))
+    is_chart = any(
+        str(each.get("address")).startswith("muster-gateway.") and each.get("port_value") in CHART_PORTS
+        for each in addresses
+    )
+    if is_chart and not (cluster.get("transport_socket") or cluster.get("transport_socket_matches")):
+        problem = "the chart's muster-gateway serves TLS and Envoy connects without it, so every request gets 503"
+        yield Fault(
+            cluster.place, problem, "print the configuration with `muster-gateway envoy example --muster-ca FILE`"
+        )

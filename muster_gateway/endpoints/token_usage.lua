@@ -1,0 +1,38 @@
+-- Notes the token usage of an answer for Muster's access log. The answer streams through; nothing is buffered.
+-- Quotes inside JSON strings are escaped, so a model's text can't look like a field. The largest number counts, so
+-- fields that a server echoes from the request can only raise the client's own bill.
+local KINDS = {prompt = true, completion = true, input = true, output = true, total = true}
+
+local function count(text, word, seen)
+  local found, at = 0, math.max(1, seen - #word + 2)
+  while true do
+    at = text:find(word, at, true)
+    if not at then return found end
+    found, at = found + 1, at + #word
+  end
+end
+
+function envoy_on_request(request)
+  request:headers():remove("accept-encoding") -- a compressed answer could not be read
+end
+
+function envoy_on_response(response)
+  local metadata = response:streamInfo():dynamicMetadata()
+  metadata:set("muster.usage", "chunks", 0)
+  local largest, tail, choices, deltas = {}, "", 0, 0
+  for chunk in response:bodyChunks() do
+    local text = tail .. chunk:getBytes(0, chunk:length())
+    if text:find('_tokens"', 1, true) then
+      for kind, digits in text:gmatch('"(%l+)_tokens"%s*:%s*(%d+)') do
+        if KINDS[kind] and tonumber(digits) > (largest[kind] or 0) then
+          largest[kind] = tonumber(digits)
+          metadata:set("muster.usage", kind, largest[kind])
+        end
+      end
+    end
+    choices, deltas = choices + count(text, '"choices":', #tail), deltas + count(text, '"delta":', #tail)
+    -- At each chunk, because the script ends when the client hangs up.
+    if choices + deltas > 0 then metadata:set("muster.usage", "chunks", math.max(choices, deltas)) end
+    tail = text:sub(-64)
+  end
+end

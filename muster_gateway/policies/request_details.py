@@ -1,0 +1,133 @@
+"""Everything in a request that can change its effect and that rules do not read: query, headers, body and context.
+
+A ticket covers these texts, and the approver sees them. So the lists here name what is left out, not what is included.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from muster_gateway.policies.gateway_requests import GatewayRequest
+
+NAMES = ("target", "headers", "body", "context")
+
+LONGEST = 60_000
+"""Characters of one text that an Approval can show."""
+
+INCIDENTAL = re.compile(
+    ":.*|host|accept|accept-(encoding|language)|user-agent|content-length|transfer-encoding|connection|keep-alive|te|expect"
+    "|date|via|forwarded|x-real-ip|x-forwarded-(for|proto|port|client-cert)|dpop|idempotency-key|sec-fetch-.*"
+    "|traceparent|tracestate|baggage|b3|x-b3-.*|x-amzn-trace-id|x-cloud-trace-context|x-request-id"
+    "|x-envoy-.*|x-stainless-.*|x-muster-.*|mcp-(session-id|protocol-version|method|name)"
+)
+"""Headers about the transport, which differ between two attempts at the same action."""
+
+SECRET = re.compile("authorization|cookie|token|secret|password|api-?key")
+ROUTE_CONTEXT = ("pool", "hint", "near")
+INCIDENTAL_META = re.compile(
+    r"progressToken|traceparent|tracestate|baggage"
+    r"|io\.modelcontextprotocol/(protocolVersion|clientInfo|clientCapabilities|logLevel)"
+)
+BOUNDARY = re.compile(r"""multipart/form-data; *boundary=("?)([\w+.-]{1,70})\1""", re.ASCII | re.IGNORECASE)
+
+
+class _Number(str):
+    """A number as it was written; a float would lose digits that a server reads."""
+
+
+class _Pairs(list[tuple[str, Any]]):
+    """A JSON object with its keys in their order, repeated ones too."""
+
+
+def of(request: GatewayRequest, ignored: Collection[str] = ()) -> dict[str, str]:
+    """Return the details that a request has, by name; `ignored` are further headers without effect."""
+    headers = {
+        name: f"(SHA-256 {hashlib.sha256(value.encode()).hexdigest()[:32]})" if SECRET.search(name) else value
+        for name, value in request.headers.items()
+        if not INCIDENTAL.fullmatch(name) and name not in ignored
+    }
+    body, kind = _body(request), headers.pop("content-type", "")
+    if form := BOUNDARY.fullmatch(kind):  # clients draw a new boundary for each attempt
+        body, kind = json.dumps(body.split(f"--{form[2]}"), ensure_ascii=False), "multipart/form-data"
+    if kind and kind.replace(" ", "").lower() not in ("application/json", "application/json;charset=utf-8"):
+        headers["content-type"] = kind
+    context = {
+        name: value for name, value in request.context.items() if not request.target or name not in ROUTE_CONTEXT
+    }
+    texts = (
+        "" if request.target == request.path else request.target,
+        json.dumps(headers, sort_keys=True, ensure_ascii=False) if headers else "",
+        body,
+        json.dumps(context, sort_keys=True, ensure_ascii=False) if context else "",
+    )
+    return {name: text for name, text in zip(NAMES, texts, strict=True) if text}
+
+
+def shown(text: str) -> str:
+    r"""Return a text with escapes for all that a terminal would hide or act on.
+
+    Examples
+    --------
+    >>> print(shown("a\u202eb\n"))
+    a\u202eb\n
+    """
+    if text.isprintable():
+        return text
+    return "".join(sign if sign.isprintable() else sign.encode("unicode_escape").decode() for sign in text)
+
+
+def can_be_shown(request: GatewayRequest, details: Mapping[str, str]) -> bool:
+    """Return whether an approver would see all of a request."""
+    texts = (request.host, request.path, request.model, request.tool, request.action, request.arguments)
+    return all(len(text) <= LONGEST and len(shown(text)) <= LONGEST for text in (*texts, *details.values()))
+
+
+def _body(request: GatewayRequest) -> str:
+    """Return the body; of a JSON-RPC call without its id, and nothing where tool and arguments say it all."""
+    text = request.content.decode(errors="surrogateescape")
+    if not request.target or request.unread or request.action in ("", "infer"):
+        return text
+    try:
+        message = json.loads(request.content, object_pairs_hook=_Pairs, parse_float=_Number)
+        call = _Pairs((key, _parameters(value) if key == "params" else value) for key, value in message if key != "id")
+        parameters = dict(call).get("params")
+        is_bare = request.tool and parameters and {key for key, _ in parameters} <= {"name", "arguments"}
+        is_call = dict(call).keys() == {"jsonrpc", "method", "params"}
+        return "" if is_bare and is_call and _is_canonical(parameters) else "".join(_written(call))
+    except RecursionError:
+        return text
+
+
+def _parameters(value: Any) -> Any:
+    if not isinstance(value, _Pairs):
+        return value
+    kept = _Pairs()
+    for key, inner in value:
+        if key != "_meta" or not isinstance(inner, _Pairs):
+            kept.append((key, inner))
+        elif meta := _Pairs(pair for pair in inner if not INCIDENTAL_META.fullmatch(pair[0])):
+            kept.append((key, meta))
+    return kept
+
+
+def _is_canonical(value: Any) -> bool:
+    """Return whether a value survives being parsed and written with sorted keys, for every server."""
+    if isinstance(value, _Pairs):
+        return len({key.casefold() for key, _ in value}) == len(value) and all(_is_canonical(each) for _, each in value)
+    if isinstance(value, list):
+        return all(map(_is_canonical, value))
+    return not isinstance(value, _Number) or repr(float(value)) == value
+
+
+def _written(value: Any) -> Iterator[str]:
+    if isinstance(value, _Pairs):
+        pairs = (f"{json.dumps(key, ensure_ascii=False)}:{''.join(_written(each))}" for key, each in value)
+        yield from ("{", ",".join(pairs), "}")
+    elif isinstance(value, list):
+        yield from ("[", ",".join("".join(_written(each)) for each in value), "]")
+    else:
+        yield value if isinstance(value, _Number) else json.dumps(value, ensure_ascii=False)

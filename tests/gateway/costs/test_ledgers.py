@@ -1,0 +1,196 @@
+"""Accounts add up with any number of replicas, whoever hears of a request and whatever fails."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from dataclasses import dataclass, field
+
+import prometheus_client
+import pytest
+import structlog
+from hypothesis import given, settings, strategies
+
+from muster_gateway.costs import accounts, gpu_accounts, ledger_stores, ledgers
+from muster_gateway.policies import policy_documents
+from scheduler.common.apiserver import client
+from tests.released import stored
+from tests.testbed import embedded
+
+NOW = 1_800_000_000.0
+VIEW = {"pools": {"ml/chat": {"endpoints": [{"uid": uid, "gpu_milli": 1000} for uid in "ab"]}}}
+
+
+def spec(**tenant) -> policy_documents.PolicySpec:
+    rules = [{"name": "all", "when": "true"}]
+    return policy_documents.PolicySpec.model_validate({"tenants": [{"name": "research", **tenant}], "rules": rules})
+
+
+@dataclass
+class Memory:
+    """A store whose next write can fail, before or after it is carried out."""
+
+    data: bytes = b""
+    failure: str = ""
+
+    async def read(self) -> bytes:
+        return self.data
+
+    async def write(self, data: bytes) -> bool:
+        failure, self.failure = self.failure, ""
+        if failure in ("", "after"):
+            self.data = data
+        if failure in ("before", "after"):
+            raise TimeoutError
+        return not failure
+
+
+@dataclass
+class Replicas:
+    folder: object
+    store: ledger_stores.Store = field(default_factory=Memory)
+    every: list[gpu_accounts.GpuAccounts] = field(default_factory=list)
+    views: dict[str, dict] = field(default_factory=dict)
+
+    def start(self, name: str, **more) -> gpu_accounts.GpuAccounts:
+        def publish(view, now):
+            self.views[name] = view
+
+        registry, more = prometheus_client.CollectorRegistry(), {"store": self.store, "endpoints": VIEW} | more
+        self.every.append(
+            gpu_accounts.GpuAccounts(registry, self.folder / "budgets.json", publish, writer=name, **more)
+        )
+        return self.every[-1]
+
+    def total(self, name: str, **labels: str) -> float:
+        samples = (sample for each in self.every for family in each.registry.collect() for sample in family.samples)
+        named = (sample for sample in samples if sample.name == f"muster_gateway_{name}")
+        return sum(sample.value for sample in named if labels.items() <= sample.labels.items())
+
+
+def use(start: float, end: float, tokens: int = 0, server: str = "a") -> tuple:
+    return server, "research", "ml/chat", NOW + start, NOW + end, True, tokens, 0, "usage"
+
+
+steps = strategies.tuples(
+    strategies.integers(0, 3),
+    strategies.sampled_from("ab"),
+    strategies.integers(0, 9),
+    strategies.sampled_from(["", "", "before", "after", "conflict"]),
+)
+
+
+@settings(max_examples=40)
+@given(count=strategies.integers(1, 4), steps=strategies.lists(steps, max_size=12))
+def test_each_second_and_token_is_charged_once(tmp_path_factory, count, steps) -> None:
+    """Every 5 s a replica hears of a request, and its write may fail."""
+    site, policy = Replicas(tmp_path_factory.getbasetemp()), spec(budget={"gpuHours": 1, "tokens": 1000})
+    replicas, busy = [site.start(str(number)) for number in range(count)], set()
+
+    async def run() -> None:
+        for tick in range(-2, 31):
+            if 0 <= tick < len(steps):
+                number, server, seconds, site.store.failure = steps[tick]
+                replicas[number % count].used([use(5 * tick - seconds, 5 * tick, 7, server)])
+                busy.update((server, second) for second in range(5 * tick - seconds, 5 * tick))
+            for replica in replicas:
+                await replica.exchange(NOW + 5 * tick, policy)
+
+    asyncio.run(run())
+    charged_s = ledgers.decode(site.store.data).gpu_time.open[0].start / accounts.MICRO - (NOW - 10)
+    assert site.total("gpu_seconds_total", tenant="research") == pytest.approx(len(busy))
+    assert site.total("gpu_seconds_total") == pytest.approx(2 * charged_s) and charged_s >= 80
+    assert site.total("tokens_total") == pytest.approx(site.total("budget_used_tokens")) == 7 * len(steps)
+    assert site.total("budget_used_gpu_hours") * 3600 == pytest.approx(len(busy))
+    assert site.total("budget_gpu_hours") == pytest.approx(1)
+
+
+@pytest.mark.parametrize("budget", [{"gpuHours": 0.01}, {"tokens": 100}])
+async def test_a_spent_budget_refuses_everywhere_and_outlasts_the_replica_that_heard_of_it(tmp_path, budget) -> None:
+    site, policy = Replicas(tmp_path), spec(budget=budget | {"over": "refuse"})
+    hearing, other = site.start("hearing"), site.start("other")
+    for second in range(2, 20, 2):
+        hearing.used([use(second - 2, second, 5, server) for server in "ab"] if second > 2 else [])
+        await hearing.exchange(NOW + second, policy)
+        await other.exchange(NOW + second, policy)
+    assert not site.views["other"]["research"]["refuse"]
+    hearing.used([use(18, 20.5, 10, server) for server in "ab"])
+    for replica in (hearing, other, site.start("replacement")):
+        await replica.exchange(NOW + 21, policy)
+    assert [view["research"]["refuse"] for view in site.views.values()] == [True] * 3
+
+
+async def test_tokens_per_minute_refuse_until_the_excess_has_drained(tmp_path) -> None:
+    site, policy = Replicas(tmp_path), spec(tokensPerMinute=600)
+    first, second = site.start("first"), site.start("second")
+    for replica in (first, second):
+        replica.used([use(0, 1, 450)])
+        await replica.exchange(NOW, policy)
+    await first.exchange(NOW + 1, policy)
+    assert (
+        site.views["first"]["research"]["limited_until"]
+        == site.views["second"]["research"]["limited_until"]
+        == NOW + 30
+    )
+    await first.exchange(NOW + 31, policy)
+    assert site.views["first"] == {}
+
+
+async def test_a_replica_that_can_not_write_refuses_by_what_it_knows(tmp_path) -> None:
+    site, policy = Replicas(tmp_path, Memory(failure="before")), spec(budget={"tokens": 10, "over": "refuse"})
+    site.start("only").used([use(0, 1, 10)])
+    await site.every[0].exchange(NOW, policy)
+    assert site.views["only"]["research"]["refuse"] and not site.store.data
+
+
+async def test_after_an_outage_nothing_is_charged_before_all_replicas_have_written(tmp_path) -> None:
+    site = Replicas(tmp_path)
+    first, second = site.start("first"), site.start("second")
+    await first.exchange(NOW, spec())
+    second.used([use(0, 200)])
+    for replica, after in ((first, 300), (second, 302), (first, 320), (first, 345), (first, 370)):
+        await replica.exchange(NOW + after, spec())
+    assert site.total("gpu_seconds_total", tenant="research") == 200
+
+
+async def test_a_ledger_that_grows_too_large_is_charged_early(tmp_path, monkeypatch) -> None:
+    site = Replicas(tmp_path)
+    endpoints = [{"uid": os.urandom(16).hex(), "gpu_milli": 1000} for _ in range(2000)]
+    replica = site.start("only", endpoints={"pools": {"ml/chat": {"endpoints": endpoints}}})
+    monkeypatch.setattr(ledgers, "LARGEST", 120_000)
+    for after in range(0, 50, 10):
+        await replica.exchange(NOW + after, spec())
+        assert len(site.store.data) <= ledgers.LARGEST
+    assert site.total("gpu_seconds_total") >= 2000 * 20
+
+
+@stored.having("gateway")
+async def test_what_each_released_replica_had_counted_is_added_once(release, tmp_path) -> None:
+    shutil.copy(release / "gateway/budgets.json", tmp_path)
+    site = Replicas(tmp_path)
+    for name in ("first", "second", "first"):
+        await site.start(name).exchange(NOW + 86_400 + 20 * len(site.every), spec(budget={"gpuHours": 500}))
+    assert site.views["first"]["research"]["used_gpu_hours"] == 12
+
+
+async def test_requests_that_are_never_reported_are_a_warning_and_those_that_another_replica_hears_are_not(tmp_path):
+    site = Replicas(tmp_path)
+    asked, hearing = site.start("asked"), site.start("hearing")
+    asked.allowed(["ml/chat", "ml/silent"])
+    hearing.used([(*use(0, 1), ["hint", "tokens"])])
+    with structlog.testing.capture_logs() as logs:
+        for replica, after in ((asked, 0), (hearing, 2), (asked, 130), (asked, 140)):
+            await replica.exchange(NOW + after, spec())
+    assert [(entry["pool"], "never reported" in entry["event"]) for entry in logs] == [("ml/silent", True)]
+    assert site.total("unreported_seconds", pool="ml/silent") == 142
+    assert (site.total("incomplete_requests_total", missing="hint"), site.total("incomplete_requests_total")) == (1, 1)
+
+
+async def test_of_two_replicas_that_read_the_same_ledger_only_the_first_writes(tmp_path) -> None:
+    async with embedded.Server() as server, await client.Client.connect(server.kubeconfig(tmp_path / "config")) as api:
+        for new in (lambda: ledger_stores.ConfigMap(api, "default", "a"), lambda: ledger_stores.File(tmp_path / "a")):
+            first, second = new(), new()
+            for before, after in ((b"", b"1"), (b"1", b"2")):
+                assert await first.read() == await second.read() == before
+                assert (await first.write(after), await second.write(b"lost")) == (True, False)

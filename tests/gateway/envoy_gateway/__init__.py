@@ -1,0 +1,1 @@
+"""Muster behind Envoy Gateway."""
