@@ -250,8 +250,10 @@ spec:
                 end
 
                 function envoy_on_response(response)
-                  local metadata = response:streamInfo():dynamicMetadata()
-                  metadata:set("muster.usage", "chunks", 0)
+                  local function note(key, value) -- Envoy's objects are valid for one chunk only
+                    response:streamInfo():dynamicMetadata():set("muster.usage", key, value)
+                  end
+                  note("chunks", 0)
                   local largest, tail, choices, deltas = {}, "", 0, 0
                   for chunk in response:bodyChunks() do
                     local text = tail .. chunk:getBytes(0, chunk:length())
@@ -259,13 +261,13 @@ spec:
                       for kind, digits in text:gmatch('"(%l+)_tokens"%s*:%s*(%d+)') do
                         if KINDS[kind] and tonumber(digits) > (largest[kind] or 0) then
                           largest[kind] = tonumber(digits)
-                          metadata:set("muster.usage", kind, largest[kind])
+                          note(kind, largest[kind])
                         end
                       end
                     end
                     choices, deltas = choices + count(text, '"choices":', #tail), deltas + count(text, '"delta":', #tail)
                     -- At each chunk, because the script ends when the client hangs up.
-                    if choices + deltas > 0 then metadata:set("muster.usage", "chunks", math.max(choices, deltas)) end
+                    if choices + deltas > 0 then note("chunks", math.max(choices, deltas)) end
                     tail = text:sub(-64)
                   end
                 end

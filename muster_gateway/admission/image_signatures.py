@@ -39,6 +39,7 @@ class ImageSignature:
     digests: frozenset[str]
     signed: bytes
     signature: bytes
+    is_attestation: bool = False
 
 
 def read(text: str) -> Iterator[ImageSignature]:
@@ -48,7 +49,12 @@ def read(text: str) -> Iterator[ImageSignature]:
     ------
     SignatureError
     """
-    decoder, place = json.JSONDecoder(), 0
+    return (signature for signature in _statements(text) if not signature.is_attestation)
+
+
+def _statements(text: str) -> Iterator[ImageSignature]:
+    """Yield signatures and attestations."""
+    decoder, place, text = json.JSONDecoder(), 0, text.removeprefix("\ufeff")
     while rest := text[place:].lstrip():
         begin = len(text) - len(rest)
         try:
@@ -71,7 +77,11 @@ def _simple(entry: Mapping[str, Any]) -> Iterator[ImageSignature]:
 def _bundled(envelope: Mapping[str, Any]) -> Iterator[ImageSignature]:
     kind, payload = envelope["payloadType"], base64.b64decode(envelope["payload"], validate=True)
     statement = json.loads(payload)
-    if kind != STATEMENT_TYPE or statement["predicateType"] != PREDICATE_TYPE:
+    if kind != STATEMENT_TYPE:
+        return
+    if statement["predicateType"] != PREDICATE_TYPE:
+        subjects = (subject["digest"].get("sha256") for subject in statement.get("subject") or ())
+        yield ImageSignature(frozenset(f"sha256:{digest}" for digest in subjects), b"", b"", is_attestation=True)
         return
     digests = frozenset(f"sha256:{subject['digest']['sha256']}" for subject in statement["subject"])
     signed = b" ".join((b"DSSEv1", b"%d" % len(kind), kind.encode(), b"%d" % len(payload), payload))
@@ -87,24 +97,31 @@ class ImageSignatures:
     ----------
     faults : tuple of str
         Places that hold something else too, with the line.
+    attested : frozenset of str
+        Digests about which there are other statements.
     """
 
     by_digest: Mapping[str, Sequence[ImageSignature]]
     faults: tuple[str, ...] = ()
+    attested: frozenset[str] = frozenset()
 
     @classmethod
     def load(cls, texts: Mapping[str, str]) -> ImageSignatures:
         """Read texts by their place; what comes after a fault in a text is not read."""
         by_digest: dict[str, list[ImageSignature]] = {}
         faults = []
+        attested: set[str] = set()
         for place, text in texts.items():
             try:
-                for signature in read(text):
+                for signature in _statements(text):
+                    if signature.is_attestation:
+                        attested |= signature.digests
+                        continue
                     for digest in signature.digests:
                         by_digest.setdefault(digest, []).append(signature)
             except SignatureError as error:
                 faults.append(f"{place}, {error}")
-        return cls(by_digest, tuple(faults))
+        return cls(by_digest, tuple(faults), frozenset(attested))
 
     @classmethod
     def published(cls, state: Mapping[str, Any]) -> ImageSignatures:
@@ -118,6 +135,11 @@ class ImageSignatures:
             return ""
         if signatures:
             return f"none of its {len(signatures)} signatures is by a key of the policy"
+        if image.rpartition("@")[2] in self.attested:
+            return (
+                "only attestations were found for its digest; cosign 3 leaves out signatures of cosign 2 if the image has "
+                "an attestation, so download them with cosign 2, or sign again with cosign 3"
+            )
         return "; ".join(("there is no signature for its digest", *self.faults))
 
 

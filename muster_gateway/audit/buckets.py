@@ -81,6 +81,11 @@ class Bucket:
         with self._errors(path):
             obstore.delete(self._store, path)
 
+    def paths(self, folder: str) -> list[str]:
+        """Return the files of a folder."""
+        with self._errors(folder):
+            return [entry["path"] for entry in obstore.list_with_delimiter(self._store, folder)["objects"]]
+
     def folders(self) -> list[str]:
         """Return the names of the folders."""
         with self._errors(""):

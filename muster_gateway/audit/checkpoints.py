@@ -89,6 +89,11 @@ def verify(note: str, key: ed25519.Ed25519PublicKey) -> Checkpoint:
     raise CheckpointError(f"the key has not signed this checkpoint of {checkpoint.origin}")
 
 
+def verifier_key(origin: str, key: ed25519.Ed25519PublicKey) -> str:
+    """Return a log's key as readers of signed notes take it: name, ID and key, joined by ``+``."""
+    return f"{origin}+{_key_id(origin, key).hex()}+{base64.b64encode(ED25519 + key.public_bytes_raw()).decode()}"
+
+
 def _key_id(name: str, key: ed25519.Ed25519PublicKey) -> bytes:
     return hashlib.sha256(name.encode() + b"\n" + ED25519 + key.public_bytes_raw()).digest()[:4]
 

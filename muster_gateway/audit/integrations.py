@@ -17,6 +17,7 @@ import fcntl
 import hashlib
 import os
 import secrets
+import shutil
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -290,15 +291,9 @@ class Integrator:
             files.sync_folder(self.folder / journals.FOLDER)
 
     def _remove_unfinished(self, before: int, after: int) -> None:
-        """Remove files that were not full in the tree before; a reader that still wants them finds larger ones."""
-        keep = {self.folder / path for path in tiles.unfinished_paths(after)}
-        for folder in {(self.folder / path).parent for path in tiles.unfinished_paths(before)}:
-            with contextlib.suppress(FileNotFoundError):
-                for path in folder.iterdir():
-                    if path not in keep:
-                        path.unlink()
-            with contextlib.suppress(OSError):
-                folder.rmdir()
+        """Remove the partial tiles that a full one has replaced."""
+        for folder in tiles.superseded(before, after):
+            shutil.rmtree(self.folder / folder, ignore_errors=True)
 
 
 def _read_journal(path: Path, position: int) -> _Journal:

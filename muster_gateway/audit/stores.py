@@ -51,9 +51,10 @@ class Copy:
         bucket.write(integrations.PUBLIC_KEY, self._log.read(integrations.PUBLIC_KEY))
         bucket.write(tiles.CHECKPOINT, log.note.encode())
         self._copied = log.checkpoint
-        for path in set(tiles.unfinished_paths(start)) - set(tiles.unfinished_paths(size)):
-            with contextlib.suppress(OSError):  # a bucket may forbid it; the file does no harm
-                bucket.remove(path)
+        for folder in tiles.superseded(start, size):
+            with contextlib.suppress(OSError):  # a bucket may forbid it; the files do no harm
+                for path in bucket.paths(folder):
+                    bucket.remove(path)
         return written + 2
 
     def trim(self, limit: int) -> int:

@@ -56,6 +56,16 @@ def unfinished_paths(size: int) -> list[str]:
     return [path(level, count // trees.TILE, count % trees.TILE) for level, count in hashes if count % trees.TILE]
 
 
+def superseded(before: int, after: int) -> list[str]:
+    """Return the folders of partial tiles whose full tile a tree has got while it grew.
+
+    Until then readers may ask for the partial tile of any checkpoint that they hold.
+    """
+    full = {path(level, number) for level, number, width in places(after, before) if width == trees.TILE}
+    folders = (name.rpartition("/")[0] for name in unfinished_paths(before))
+    return [folder for folder in folders if folder.removesuffix(".p") in full]
+
+
 def hash_size(level: int | str) -> int:
     """Return for how many entries a hash of a level stands."""
     return 1 if isinstance(level, str) else 1 << 8 * level

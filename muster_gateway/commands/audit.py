@@ -69,6 +69,14 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
     return 1 if faults else 0
 
 
+@command.command(name="key")
+@PLACES
+def print_key(places: Sequence[str]) -> None:
+    """Print the key of each log as a verifier key of signed notes, which witnesses and other tools take."""
+    for log in _open(places):
+        click.echo(checkpoints.verifier_key(log.checkpoint.origin, _key_beside(log)))
+
+
 @command.command()
 @click.argument("decision")
 @PLACES

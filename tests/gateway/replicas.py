@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import json
 import sys
 from dataclasses import dataclass
@@ -66,11 +67,18 @@ class Ports:
 
 def start(home: clusters.Cluster, parts: process.Group, folder: Path) -> int:
     """Start a replica, and return its port for HTTP."""
-    return started(home, parts, folder).http
+    return started(home, parts, folder)[0].http
 
 
-def started(home: clusters.Cluster, parts: process.Group, folder: Path) -> Ports:
-    """Start a replica."""
+def started(home: clusters.Cluster, parts: process.Group, *folders: Path) -> list[Ports]:
+    """Start a replica in each folder, and wait for all."""
+    every = [_begun(home, parts, folder) for folder in folders]
+    for folder, own in zip(folders, every, strict=True):
+        parts.wait(parts.parts[folder.name], functools.partial(chains.is_ready, own.operations), 60)
+    return every
+
+
+def _begun(home: clusters.Cluster, parts: process.Group, folder: Path) -> Ports:
     folder.mkdir()
 
     def read(kind: str, name: str) -> Any:
@@ -86,7 +94,7 @@ def started(home: clusters.Cluster, parts: process.Group, folder: Path) -> Ports
     words = [f"--{name}={value}" for name, value in options.items()]
     argv = [Path(sys.executable).with_name(container["command"][0]), *container["command"][1:], *words]
     settings = {each["name"]: each["value"] for each in container["env"] if "value" in each}
-    parts.start(folder.name, argv, settings, ready=lambda: chains.is_ready(operations), deadline_s=patient(60))
+    parts.start(folder.name, argv, settings)
     return Ports(shared, own, web, operations)
 
 

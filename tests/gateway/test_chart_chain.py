@@ -138,7 +138,7 @@ def started(folder: Path) -> Iterator[Site]:
         stack.callback(clients.kill)
         install(cluster, folder)
         picker = picked_chains.start_picker(cluster, parts, models)
-        running = [replicas.started(cluster, parts, folder / f"replica-{number}") for number in range(2)]
+        running = replicas.started(cluster, parts, folder / "replica-0", folder / "replica-1")
         ca, own = folder / "ca.crt", cluster.authority.issue("agents")
         ca.write_text(cluster.kubectl("-n", SPACE, "get", "cm", "muster-gateway-ca", "-o", r"jsonpath={.data.ca\.crt}"))
         config = printed(

@@ -111,7 +111,11 @@ async def test_what_is_no_signature_of_an_image_is_named_where_one_is_missing(te
 
 async def test_other_statements_about_an_image_are_no_signatures() -> None:
     signatures = loaded(bundle(KEY, "https://slsa.dev/provenance/v1"))
-    assert await signatures.fault(IMAGE, [pem(KEY)]) == "there is no signature for its digest"
+    assert (await signatures.fault(IMAGE, [pem(KEY)])).startswith("only attestations were found")
+
+
+async def test_a_file_with_a_byte_order_mark_is_read() -> None:
+    assert await loaded("\ufeff" + bundle(KEY)).fault(IMAGE, [pem(KEY)]) == ""
 
 
 COSIGN_KEY = """-----BEGIN PUBLIC KEY-----

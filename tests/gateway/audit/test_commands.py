@@ -1,9 +1,11 @@
 import asyncio
+import base64
 import hashlib
 import json
 
 import pytest
 from click.testing import CliRunner
+from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from muster_gateway import cli
 from muster_gateway.audit import checkpoints, integrations, journals
@@ -156,3 +158,14 @@ def test_replay_decides_again(folder):
 
 def test_a_place_without_a_log_is_bad_input(tmp_path):
     assert cli.main(["audit", "verify", str(tmp_path)]) == 2
+
+
+def test_the_key_is_printed_as_readers_of_signed_notes_take_it(folder, capsys):
+    assert cli.main(["audit", "key", str(folder)]) == 0
+    name, number, encoded = capsys.readouterr().out.strip().split("+", 2)
+    key = base64.b64decode(encoded)
+    text, _, signed = (folder / "checkpoint").read_text().partition("\n\n")
+    signature = base64.b64decode(signed.split()[-1])
+    assert (name, key[0]) == (text.split()[0], 1)
+    assert number == signature[:4].hex() == hashlib.sha256(f"{name}\n".encode() + key).hexdigest()[:8]
+    ed25519.Ed25519PublicKey.from_public_bytes(key[1:]).verify(signature[4:], f"{text}\n".encode())

@@ -143,3 +143,19 @@ def test_a_checkpoint_is_that_of_its_key(tmp_path, key):
             checkpoints.verify(changed, key.public_key())
     with pytest.raises(checkpoints.CheckpointError, match="has not signed"):
         checkpoints.verify(note, checkpoints.signing_key(tmp_path / "other.pem").public_key())
+
+
+async def test_a_partial_tile_stays_until_the_full_one_exists(tmp_path, key):
+    """Other readers ask for exactly the tiles of the checkpoint that they hold (C2SP tlog-tiles)."""
+    folder = tmp_path / "log"
+    integrator, partial = integrations.Integrator(folder, key), []
+    for count in (3, 4, 250, 256):
+        await written(folder, "a", ["x"] * count)
+        integrator.step(0.0)
+        partial.append(sorted(str(path.relative_to(folder / "tile")) for path in folder.glob("tile/[01]/*.p/*")))
+    integrator.close()
+    assert partial[1:] == [
+        ["0/000.p/3", "0/000.p/7"],
+        ["0/001.p/1", "1/000.p/1"],
+        ["0/002.p/1", "1/000.p/1", "1/000.p/2"],
+    ]
