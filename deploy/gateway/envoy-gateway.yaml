@@ -44,9 +44,9 @@ spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: agents}]
   headers:
     withUnderscoresAction: DropHeader
-    # Pickers and servers believe these headers, so no client may set them.
+    # Pickers and servers believe these headers, so no client may set them. Tokens can't be counted in a compressed answer.
     earlyRequestHeaders:
-      remove: [test-epp-endpoint-selection]
+      remove: [test-epp-endpoint-selection, accept-encoding]
       removeOnMatch:
         - {type: Prefix, value: x-muster-}
         - {type: Prefix, value: x-gateway-}
@@ -243,10 +243,6 @@ spec:
                     if not at then return found end
                     found, at = found + 1, at + #word
                   end
-                end
-
-                function envoy_on_request(request)
-                  request:headers():remove("accept-encoding") -- a compressed answer could not be read
                 end
 
                 function envoy_on_response(response)

@@ -19,6 +19,7 @@ import os
 import secrets
 import shutil
 import threading
+import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -39,6 +40,10 @@ MOST = 4 * PART
 """Bytes of entries after which a step leaves further journals to the next."""
 
 ABANDONED_S = 3600.0
+
+PAUSE_S = 0.003
+"""After each full tile, which takes about as long. A second's entries in one go would keep a core from the workers for 30 ms,
+and requests would queue up for longer still."""
 
 
 class LogError(bad_input.BadInput):
@@ -95,6 +100,7 @@ class Integrator:
         self.folder = folder
         self._key, self._notify = key, committed
         self._turn = threading.Lock()
+        self._folders: set[Path] = set()  # whose names are known to be on the disk
         files.make_folder(folder / journals.FOLDER)
         self._lock = os.open(folder / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
@@ -239,14 +245,13 @@ class Integrator:
     def _commit(self, state: _State, entries: list[bytes], positions: dict[str, int]) -> _State:
         """Write the tree that has these entries too, and make it the log."""
         tree, unfinished = state.tree.copy(), list(state.unfinished)
-        folders: set[Path] = set()
         replacement = files.Replacement()
 
         def write(path: str, data: bytes) -> None:
             place = self.folder / path
-            if place.parent not in folders:
+            if place.parent not in self._folders:
                 files.make_folder(place.parent)
-                folders.add(place.parent)
+                self._folders.add(place.parent)
             replacement.write(place, data)
 
         for record in entries:
@@ -261,6 +266,7 @@ class Integrator:
             if len(unfinished) == trees.TILE:
                 write(tiles.path("entries", tree.size // trees.TILE - 1), tiles.encode_entries(unfinished))
                 unfinished.clear()
+                time.sleep(PAUSE_S)
         changed = set(tiles.places(tree.size, state.tree.size))
         for tile in tree.unfinished():
             place = (tile.level, tile.number, len(tile.hashes))
@@ -294,6 +300,7 @@ class Integrator:
         """Remove the partial tiles that a full one has replaced."""
         for folder in tiles.superseded(before, after):
             shutil.rmtree(self.folder / folder, ignore_errors=True)
+            self._folders.discard(self.folder / folder)
 
 
 def _read_journal(path: Path, position: int) -> _Journal:

@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-import msgspec
-
 from muster_gateway.authorisation import forms
 
 KEYS = ("model", "method", "params", "jsonrpc")
@@ -140,17 +138,10 @@ def _json_or_form(content: bytes, kind: str, is_whole: bool) -> Body:
     return _form(forms.encoded_model, content) if is_form and forms.BEGIN.match(content) else body
 
 
-class _Inference(msgspec.Struct):
-    model: str = ""
-
-
 class _Object(dict[str, Any]):
     """A JSON object that knows its keys as they were written."""
 
     keys_written: list[str]
-
-
-_INFERENCE = msgspec.json.Decoder(_Inference)
 
 
 def read(body: bytes) -> Body:
@@ -159,13 +150,6 @@ def read(body: bytes) -> Body:
         return EMPTY
     if not body.strip(b" \t\r\n"):  # more may follow
         return BLANK
-    if _is_plain_inference(body):
-        try:
-            model = _INFERENCE.decode(body).model
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            pass  # the other way knows the reason
-        else:
-            return Body(model=model, action="infer" if model else "")
     try:
         content = json.loads(body, object_pairs_hook=_object)
     except (ValueError, RecursionError):
@@ -173,17 +157,6 @@ def read(body: bytes) -> Body:
     if isinstance(content, list):
         return Body(ambiguous="the body holds several calls; send them one by one")
     return _named(content) if isinstance(content, _Object) else EMPTY
-
-
-def _is_plain_inference(body: bytes) -> bool:
-    """Return whether only one key can be meant by ``model``, and nothing else is asked for."""
-    lowered = body.lower()
-    return (
-        body.count(b'"model"') == lowered.count(b'"model"') == 1
-        and b"\\u" not in lowered
-        and b'"method"' not in lowered
-        and b'"jsonrpc"' not in lowered
-    )
 
 
 def _object(pairs: Iterable[tuple[str, Any]]) -> _Object:

@@ -1,8 +1,8 @@
 """Connections on which gateways ask whether requests may pass.
 
 A check that comes whole is answered right here: one call reads it, another answers it once its record is on the disk. A task and
-the messages of ASGI would take more processor time than the decision. What comes in pieces goes the usual way, as do requests
-of another kind.
+the messages of ASGI would take as much processor time again (docs/benchmarks.md). What comes in pieces goes the usual way, as do
+requests of another kind.
 """
 
 from __future__ import annotations

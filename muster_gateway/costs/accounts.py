@@ -127,8 +127,10 @@ class Accounts:
         elif state.open and end == state.last:
             state.open[-1].servers |= servers
         last = state.last = max(end, state.last or end)
+        reaching = state.uses
         for age, interval in enumerate(reversed(state.open)):
-            _add_uses(interval, state.uses, MOST_SPANS["recent" if age < 2 else "older"])
+            reaching = [use for use in reaching if use[2] < interval.end]
+            _add_uses(interval, reaching, MOST_SPANS["recent" if age < 2 else "older"])
         state.uses = [
             (server, tenant, max(start, last), end) for server, tenant, start, end in state.uses if end > last
         ]
@@ -153,9 +155,10 @@ def bookings(intervals: Iterable[Interval]) -> list[Booking]:
 
 
 def _add_uses(interval: Interval, uses: Iterable[tuple[str, str, int, int]], most: int) -> None:
+    """Add uses that begin before the interval's end."""
     changed = {server for server, spans in interval.busy.items() if len(spans) > most}
     for server, tenant, start, end in uses:
-        if start < interval.end and end > interval.start:
+        if end > interval.start:
             first, last = max(start, interval.start) - interval.start, min(end, interval.end) - interval.start
             interval.busy.setdefault(server, []).append((first, last))
             weights = interval.weights.setdefault(server, {})

@@ -253,6 +253,7 @@ def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
                 "request_mutations": [
                     *removed,
                     *([{"append": length}] if gateway.over_http else []),
+                    {"remove": "accept-encoding"},  # tokens can't be counted in a compressed answer
                     {"remove": PICKER_TEST_HEADER},
                 ],
                 "response_mutations": answers,

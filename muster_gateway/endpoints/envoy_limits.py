@@ -77,12 +77,16 @@ def _of_manager(manager: Part, routes: list[Part]) -> Iterator[Fault]:
 
 
 def _of_policy(manager: Part, spec: PolicySpec) -> Iterator[Fault]:
-    is_counted = any(word in str(manager.get("http_filters")) for word in (envoy_configs.USAGE, "io.envoy.ai_gateway"))
-    if any(tenant.limits_tokens for tenant in spec.tenants) and not is_counted:
+    filters, has_limits = str(manager.get("http_filters")), any(tenant.limits_tokens for tenant in spec.tenants)
+    if has_limits and not any(word in filters for word in (envoy_configs.USAGE, "io.envoy.ai_gateway")):
         problem = "no filter counts tokens, so the policy's limits in tokens can't refuse"
         yield Fault(
             (*manager.place, "http_filters"), problem, "add the filter `tokens` of `muster-gateway envoy example`"
         )
+    is_plain = any(part.get("remove") == "accept-encoding" for part in envoy_parts.walk(manager, is_dump=False))
+    if has_limits and envoy_configs.USAGE in filters and not is_plain:
+        problem = "a client that asks for a compressed answer is charged no tokens"
+        yield Fault((*manager.place, "http_filters"), problem, "remove the header accept-encoding from requests")
     for config in _asked(manager) if any(rule.approval for rule in spec.rules) else ():
         if not envoy_faults.shows_all_headers(config):
             problem = "an approval holds whatever the headers say that Muster is not shown"

@@ -12,10 +12,6 @@ local function count(text, word, seen)
   end
 end
 
-function envoy_on_request(request)
-  request:headers():remove("accept-encoding") -- a compressed answer could not be read
-end
-
 function envoy_on_response(response)
   local function note(key, value) -- Envoy's objects are valid for one chunk only
     response:streamInfo():dynamicMetadata():set("muster.usage", key, value)

@@ -41,6 +41,8 @@ class Replacement:
 
     def finish(self) -> None:
         """Write all contents to the disk, and then the names."""
+        for fresh in self._written.values() if len(self._written) > 1 else ():
+            _begin_writeback(fresh)
         for fresh in self._written.values():
             _sync(fresh, os.O_RDONLY)
         for path, fresh in self._written.items():
@@ -70,6 +72,13 @@ def write_all(descriptor: int, data: bytes) -> None:
 def sync_folder(folder: Path) -> None:
     """Write the names in a folder to the disk."""
     _sync(folder, os.O_RDONLY | os.O_DIRECTORY)
+
+
+def _begin_writeback(path: Path) -> None:
+    """Send a file's data to the disk without waiting. Otherwise each fsync finds new data, and each is a slow flush."""
+    if hasattr(os, "posix_fadvise"):  # macOS lacks it
+        with path.open("rb", buffering=0) as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _sync(path: Path, flags: int) -> None:

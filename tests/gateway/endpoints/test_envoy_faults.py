@@ -171,6 +171,7 @@ def forget_served(config):
             lambda config: filters(config)["authorisation"].update(allowed_headers={"patterns": [{"exact": "a"}]}),
             "approval",
         ),
+        (lambda config: filters(config)["strip"]["mutations"]["request_mutations"].pop(-2), "compressed"),
         (forget_served, "x-gateway-destination-endpoint-served"),
     ],
 )
