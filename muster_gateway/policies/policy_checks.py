@@ -46,7 +46,9 @@ def _scalars(node: yaml.Node, place: document.Place) -> Iterator[tuple[document.
 def _misread(source: document.Document, text: str) -> Iterator[bad_input.BadInput]:
     """Find values that YAML reads in another way than people do."""
     text = text.removeprefix("\ufeff")  # the parser in C does not count it
-    for place, node in _scalars(yaml.compose(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader)), ()):
+    top = yaml.compose(text, getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    assert top is not None, "the policy was read"
+    for place, node in _scalars(top, ()):
         if place[:1] != ("spec",):
             continue
         written, kind = text[node.start_mark.index : node.end_mark.index], node.tag.rpartition(":")[2]

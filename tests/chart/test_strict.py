@@ -225,3 +225,27 @@ async def test_a_second_release_is_refused_with_a_sentence(tmp_path):
         )
         _, said = await asyncio.wait_for(helm.communicate(), patient(60))
         assert helm.returncode and b"has Muster already, as release muster in namespace muster-system" in said
+
+
+def test_what_the_gateways_manual_documents_can_be_set():
+    volume, mount = {"name": "spire", "csi": {"driver": "csi.spiffe.io"}}, {"name": "spire", "mountPath": "/run/spire"}
+    proxy, keys, role = (
+        {"name": "HTTPS_PROXY", "value": "http://proxy:3128"},
+        {"secretRef": {"name": "s3"}},
+        {"role": "a"},
+    )
+    text = "---\n# as written\nkind: GatewayPolicy\n"
+    values = {"enabled": True, "policyText": text, "volumes": [volume], "volumeMounts": [mount], "env": [proxy]}
+    values |= {"envFrom": [keys], "serviceAccountAnnotations": role, "toPorts": [3128]}
+    values["settings"] = {"audit-key": "/keys/audit.pem", "client-ca": "/keys/ca.pem"}
+    items = rendered({"gateway": values, "networkPolicy": {"enabled": True}})
+    named = {
+        item["kind"]: item for item in items if item["metadata"]["name"] in ("muster-gateway", "muster-gateway-policy")
+    }
+    pod = named["StatefulSet"]["spec"]["template"]["spec"]
+    [container] = pod["containers"]
+    assert volume in pod["volumes"] and mount in container["volumeMounts"] and container["envFrom"] == [keys]
+    assert proxy in container["env"] and {"name": "MUSTER_AUDIT_KEY", "value": "/keys/audit.pem"} in container["env"]
+    assert named["ServiceAccount"]["metadata"]["annotations"] == role
+    assert {"protocol": "TCP", "port": 3128} in named["NetworkPolicy"]["spec"]["egress"][0]["ports"]
+    assert named["ConfigMap"]["data"]["policy.yaml"] == text

@@ -1,5 +1,8 @@
 """`policy check` refuses what can't mean what was written, with line and remedy; the gateway still loads it."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 from muster_gateway import cli
@@ -119,3 +122,11 @@ def test_the_command_refuses_a_file_as_windows_saves_it(tmp_path, capsys) -> Non
 @stored.having("gateway")
 def test_the_released_policy_passes(release) -> None:
     assert cli.main(["policy", "check", str(release / "gateway/policy.yaml")]) == 0
+
+
+def test_the_policy_of_the_manual_passes_with_its_examples(tmp_path) -> None:
+    page = (Path(__file__).parents[3] / "docs/gateway.md").read_text()
+    policy, examples = tmp_path / "policy.yaml", tmp_path / "examples.yaml"
+    for path, text in zip((policy, examples), re.findall(r"```yaml\n(.*?)```", page, re.S), strict=True):
+        path.write_text(text)
+    assert cli.main(["policy", "check", str(policy)]) == cli.main(["policy", "test", str(policy), str(examples)]) == 0
