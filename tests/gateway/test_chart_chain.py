@@ -37,7 +37,7 @@ pytestmark = [pytest.mark.testbed, pytest.mark.timeout(3000)]  # the first test 
 CLIENTS = Path(__file__).with_name("official_clients.py")
 RESEARCH, SALES = api_keys.new(), api_keys.new()
 LOGIN = "https://login.example.org/realms/staff"
-BUSY_S = 18
+BUSY_S = 30
 """Long enough that 2 % of it hide the delays of a loaded machine, and longer than all timeouts of the hooks."""
 
 POLICY = f"""\
@@ -103,7 +103,7 @@ async def until(ask: Any, within_s: float = 30) -> Any:
 
 def install(cluster: clusters.Cluster, folder: Path) -> None:
     (folder / "policy.yaml").write_text(POLICY, encoding="utf-8-sig", newline="\r\n")
-    values = ("gateway.enabled=true", "gateway.workers=1", "gateway.settings.accounts-delay-s=20")
+    values = ("gateway.enabled=true", "gateway.workers=1", "gateway.settings.accounts-delay-s=15")
     text = helm(
         cluster,
         *("template", "muster", str(manifests.CHART), "--show-only=templates/gateway/*", "--kube-version=v1.37.0"),
