@@ -201,6 +201,7 @@ def certificates(folder: Path) -> envoy_configs.ClientCertificates:
 @pytest.mark.parametrize("has_picker", [True, False])
 @pytest.mark.parametrize("hint", ["header", "ext_proc"])
 def test_envoy_takes_each_form(tmp_path: Path, hint: Any, has_picker: bool) -> None:
+    files = certificates(tmp_path)
     gateway = envoy_configs.Gateway(
         listener=("::1", 8080),
         workers=(("127.0.0.1", 9460), ("127.0.0.1", 9461)),
@@ -208,8 +209,12 @@ def test_envoy_takes_each_form(tmp_path: Path, hint: Any, has_picker: bool) -> N
         picker=("127.0.0.1", 9002) if has_picker else None,
         hint=hint,
         log_file="/dev/stdout",
-        tls=certificates(tmp_path) if has_picker else None,
+        tls=files if has_picker else None,
         admin_port=9901,
+        muster_tls=envoy_configs.MusterTls(files.client_ca, "muster-gateway", files.certificate, files.key),
+        picker_tls=has_picker,
+        mcp_servers=(("tools.ml", 8000),),
+        over_http=(("127.0.0.1", 9451),) if hint == "header" else (),
     )
     file = tmp_path / "envoy.yaml"
     file.write_text(yaml.safe_dump(envoy_configs.bootstrap(gateway)))
