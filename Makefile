@@ -139,7 +139,7 @@ cluster: $(STAMP) ## a real Kubernetes cluster on this machine, left running; UP
 cluster-demo: $(STAMP) ## the demo on a real cluster: kubelets, containers, JobSet; needs root
 	$(BIN)/python -m tests.demo.cluster
 
-envoy-gateway: $(STAMP) ## after changing deploy/gateway/envoy-gateway.yaml: run it through Envoy Gateway's translator; needs Go
+envoy-gateway: $(STAMP) ## after changing deploy/gateway/examples/envoy-gateway.yaml: run it through Envoy Gateway's translator; needs Go
 	$(BIN)/python -m tests.gateway.envoy_gateway.translations
 
 gateway-demo: $(STAMP) ## from an agent's request to its GPU, with a real Envoy, the scheduler and the driver

@@ -1,4 +1,4 @@
-"""What Envoy Gateway's own translator makes of deploy/gateway/envoy-gateway.yaml.
+"""What Envoy Gateway's own translator makes of deploy/gateway/examples/envoy-gateway.yaml.
 
     python -m tests.gateway.envoy_gateway.translations      # make envoy-gateway
 
@@ -24,7 +24,7 @@ from tests.testbed import build, versions
 from tests.testbed.parts import pki
 
 HERE = Path(__file__).parent
-MANIFESTS = HERE.parents[2] / "deploy/gateway/envoy-gateway.yaml"
+MANIFESTS = HERE.parents[2] / "deploy/gateway/examples/envoy-gateway.yaml"
 XDS = HERE / "xds.json"
 SERVICES = {"muster-system/muster-gateway": 9450, "ml/chat-picker": 9002, "ml/tools": 8000}
 """Those that the manifests expect."""
