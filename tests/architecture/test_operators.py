@@ -41,6 +41,7 @@ EXEMPT = {
     "objects/pods.py": "reads pod templates below the operators, and needs the labels that controllers will add",
     "model/other_owners.py": "knows the resource names of device plugins",
     "installation/device_protection.py": "is part of the kubectl plugin, which starts without NumPy and the registry",
+    "kubectl/assess/dump_fields.py": "lists whose annotations may leave the cluster in a dump; all others are dropped",
 }
 
 

@@ -31,5 +31,5 @@ FOREIGN_MIG = resource_slices.DeviceTaint(value="", **offers.FOREIGN_MIG)
 def test_a_gpu_counts_under_its_first_cause(taints, expected):
     snapshot = catalog_core.core(["hgx-h100"]).snapshot
     tainted = [("n0", "gpu-2", taint) for taint in taints] + [("n0", "nic-0", XID), ("left-out", "gpu-0", XID)]
-    found = unavailable_gpus.of(SimpleNamespace(tainted=tainted), snapshot)
+    found = unavailable_gpus.of(SimpleNamespace(tainted=tainted, closed_gpus_at=()), snapshot)
     assert (found.failed[0], found.held_by_plugin[0], found.held_by_driver[0]) == expected

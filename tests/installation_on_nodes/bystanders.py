@@ -21,6 +21,8 @@ from tests.testbed.parts import device_plugin, kwok
 
 NVIDIA = "gpu.nvidia.com"
 GPU, MIG = "nvidia.com/gpu", "nvidia.com/mig-3g.40gb"
+DEPLOY_PLUGIN = f"{GPU}.deploy.device-plugin"
+"""The label by which the GPU Operator puts its device plugin on a node, or takes it off."""
 PLUGIN_NODE = "real-0"
 NVIDIA_NODES = tuple(f"nvidia-{number}" for number in range(6))
 """Eight GPUs each. Every other one has the GPU Operator's label, which brings it a pod of Muster's driver."""

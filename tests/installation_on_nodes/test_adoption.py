@@ -17,7 +17,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.chart.releases import SPACE, helm
 from tests.installation_on_nodes import bystanders, gangs, manuals
-from tests.installation_on_nodes.bystanders import GPU, listed
+from tests.installation_on_nodes.bystanders import DEPLOY_PLUGIN, GPU, listed
 from tests.installation_on_nodes.conftest import Site
 from tests.installation_on_nodes.installations import CHART, TIMEOUT, kubectl_muster, remove_muster
 from tests.live import work
@@ -149,6 +149,7 @@ def test_the_same_manifest_gets_exact_devices_on_a_node_that_is_handed_over(
     story: Story, home: clusters.Cluster
 ) -> None:
     story.plugins[MOVES].stop()
+    home.kubectl("label", "node", MOVES, f"{DEPLOY_PLUGIN}=false")
     upgrade(home, "--set", "driver.enabled=true", "--set-json", f'extendedResources={{"{GPU}": "gpu.muster.dev"}}')
     run(home, "exact", 2, 4)
     given = sorted(device for devices in gangs.devices(home).values() for device in devices)
@@ -158,6 +159,7 @@ def test_the_same_manifest_gets_exact_devices_on_a_node_that_is_handed_over(
 
 
 def test_the_node_goes_back_to_the_plugin(story: Story, home: clusters.Cluster) -> None:
+    home.kubectl("label", "node", MOVES, f"{DEPLOY_PLUGIN}-")
     story.plugins[MOVES].start()
     upgrade(home, "--set", "driver.enabled=false", "--set-json", f'extendedResources={{"{GPU}": null}}')
     run(home, "again", 2, 4, MOVES)

@@ -17,7 +17,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from tests.chart.releases import SPACE, helm
 from tests.hardware import machine
 from tests.installation_on_nodes import bystanders, gangs, hardware, history, installations, manuals
-from tests.installation_on_nodes.bystanders import NVIDIA, NVIDIA_NODES, PLUGIN_NODE, SPACES, listed
+from tests.installation_on_nodes.bystanders import DEPLOY_PLUGIN, NVIDIA, NVIDIA_NODES, PLUGIN_NODE, SPACES, listed
 from tests.installation_on_nodes.conftest import TAGS, Site
 from tests.installation_on_nodes.installations import CHART, TIMEOUT
 from tests.support import live
@@ -31,7 +31,7 @@ pytestmark = [
 ]
 
 OURS, FREE_NODE = "gpu.muster.dev", "real-1"
-ADOPT, DEPLOY_PLUGIN = "muster.dev/adopt-mig-instances", "nvidia.com/gpu.deploy.device-plugin"
+ADOPT = "muster.dev/adopt-mig-instances"
 
 
 @dataclass(slots=True)
