@@ -270,6 +270,10 @@ class GangOperator(Operator, ABC):
         """Return whether an owner with templates exists, and creates the pods of a stage if they are missing."""
         return False
 
+    def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the owner needs more pods to succeed than run at a time, so that they can't all work together."""
+        return False
+
     def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         """Return whether the owner was stopped before its end, as Kueue does to evict it."""
         return self.is_job and bool(((self.owner(identity, objects) or {}).get("spec") or {}).get("suspend"))

@@ -138,12 +138,8 @@ class JobReader:
                 created = min((pod.created for pod in pending or bound), default="")
                 seen = self._priorities.apply(seen)
                 seen = self._with_any_flavor(seen) if in_kueue else seen
-                yield Job(seen, bound, pending, in_kueue, created, self._runs_in_waves(identity))
-
-    def _runs_in_waves(self, identity: observed_gangs.Identity) -> bool:
-        item = self._known.store["jobs"].get((identity.namespace, identity.owner)) if identity.kind == "Job" else None
-        spec = (item or {}).get("spec") or {}
-        return bool((spec.get("completions") or 0) > (spec.get("parallelism") or 1))
+                in_waves = operators.of(identity).runs_in_waves(identity, self._view.objects)
+                yield Job(seen, bound, pending, in_kueue, created, in_waves)
 
     def _recreated(self, pod: pods.Pod) -> pods.Pod:
         """Return a pod as Muster's webhook would leave it at its creation, and once Kueue has admitted it."""

@@ -197,6 +197,10 @@ class Job(interfaces.WorkloadOperator):
     def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
         return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
 
+    def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        spec = (self.owner(identity, objects) or {}).get("spec") or {}
+        return bool((spec.get("completions") or 0) > (spec.get("parallelism") or 1))
+
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         return (
             super().wants(stage, objects) and (self.described(stage, objects).get("spec") or {}).get("parallelism") != 0
