@@ -4,24 +4,27 @@ What is plain is said by `refusal`. The decision log and the words of refusals n
 the outcome only; for one decision in full there is ``muster-sim explain``.
 """
 
-from collections.abc import Callable
+import contextlib
+import dataclasses
+from collections.abc import Callable, Iterator
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import queue_config, run_times
 from scheduler.model import reasons, requests
-from scheduler.model.gangs import Gang
+from scheduler.model.gangs import Gang, Role, TopologyConstraint
 from scheduler.placement import bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import domain_capacity, node_capacity
 from scheduler.placement.packing import gang_prices, model_prices
 from scheduler.snapshot import snapshots
 from simulator import faults, kernel, outcomes, pieces, replay
 from simulator.collectives import runtimes
+from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
 
 if kernel.AVAILABLE:
-    from simulator.kernel import arrays, gangs, rows, slowdowns, tree
+    from simulator.kernel import arrays, backfill, gangs, notices, rows, slowdowns, tree
     from simulator.kernel.quick import queues, replays, states
     from simulator.kernel.quick.run_times import RunTimes, new_run_times
     from simulator.kernel.replay import (
@@ -55,12 +58,14 @@ def refusal(
     """Return why compiled code can't replay this, "" when it can; it can with every model of `times`."""
     if not kernel.AVAILABLE:
         return "numba is not installed (extra 'sim')"
-    if queue.mode == "easy" or queue.quotas or queue.preempt or queue.defragment or queue.reservation_s:
-        return "it knows neither EASY back-fill nor quotas, preemption, moves and reservations"
-    why = _quick_refusal(trace, scored) if queue.mode == "quick" else ""
+    if queue.quotas or queue.preempt or queue.defragment or queue.reservation_s:
+        return "it knows no quotas, preemption, moves and reservations"
+    if queue.mode not in ("fifo", "skip") and scored.policy.spec.pods.rule == "random":
+        return f"it draws no random nodes in the queue {queue.mode}"
+    why = _quick_refusal(trace) if queue.mode == "quick" else ""
     if why:
         return why
-    if queue.mode != "quick" and (queue.patience_s or queue.least_bandwidth):
+    if (queue.mode != "quick" and queue.patience_s) or (queue.mode == "skip" and queue.least_bandwidth):
         return "it keeps nodes for gangs, and lets them wait for better places, in the queue quick only"
     if broken.gpu_mtbf_s or broken.node_mtbf_s or broken.domain_mtbf_s or broken.maintenance:
         return "it knows no failures and no maintenance"
@@ -69,17 +74,16 @@ def refusal(
     if bandwidths.unknown_links(scored.topology).any():
         return "it predicts a bandwidth on every node, and the links of some are unknown"
     empty = snapshots.empty(scored.topology)
-    for shape in trace.shapes:
+    for number, shape in enumerate(trace.shapes):
         why = _gang_refusal(shape.gang, scored, empty)
         if why:
-            return f"{shape.gang.name}: {why}"
+            example = trace.names[trace.shape == number][:1].tolist()
+            return f"{f'job {example[0]}' if example else shape.gang.name}: {why}"
     return ""
 
 
-def _quick_refusal(trace: jobs.Trace, scored: scorings.Scoring) -> str:
+def _quick_refusal(trace: jobs.Trace) -> str:
     """Return why the queue ``quick`` needs the machine, "" when it does not."""
-    if scored.policy.spec.pods.rule == "random":
-        return "it draws no random nodes in the queue quick"
     examples, _ = _likes(trace)
     kinds = {kind for gang in examples for kind in run_times.other_kinds(gang)}
     if len(kinds) > run_times.KINDS or any(gang.template for gang in examples):
@@ -97,8 +101,10 @@ def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
 def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
     """Return why a gang is not plain, "" when it is."""
     role = gang.roles[0]
-    if len(gang.roles) > 1 or gang.minimum < gang.size or role.segment or role.spread:
-        return "it knows gangs of one role only, without minimum, segments and spread"
+    if gang.minimum < gang.size or role.segment or role.spread:
+        return "it knows no gangs with a minimum, segments or spread"
+    if len(gang.roles) > 1 and not _is_uneven(gang, int(scored.topology.gpus.max())):
+        return "it knows several roles only as equal workers and a smaller last pod, each on a node of its own"
     if not arrays.supported(role.request):
         return "it knows no MIG partitions, NICs or other accelerators"
     levels = scored.topology.tree.levels
@@ -109,7 +115,31 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "a lone pod has a required level" if gang.constraint.required or role.constraint.required else ""
     if int(node_capacity.pods_that_fit(empty, scored.demand(role.request)).max(initial=0)) > 1:
         return "a node can hold several pods of the gang"
+    if len(gang.roles) > 1 and not engine.fits(empty, gang, scored) and engine.never(gang, scored) is None:
+        return "the gang fits nowhere, and the engine lets it wait as it has no proof of that"
     return ""
+
+
+def _is_uneven(gang: Gang, node_gpus: int) -> bool:
+    """Return whether a gang is what `uneven_gangs` places on nodes of at most so many GPUs."""
+    workers, last = gang.roles[0], gang.roles[-1]
+    large, small = workers.request, last.request
+    sizes = {size: getattr(large, size) for size in ("gpus", "cpu_milli", "memory_mib")}
+    return (
+        gang.roles == (Role(workers.name, workers.count, large), Role(last.name, 1, small))
+        and small.kind is requests.RequestKind.WHOLE
+        and small.gpus < large.gpus
+        and all(getattr(small, size) <= most for size, most in sizes.items())
+        and dataclasses.replace(small, **sizes) == large
+        and small.gpus + large.gpus > node_gpus
+    )
+
+
+@contextlib.contextmanager
+def announcing(say: Callable[[], None]) -> Iterator[None]:
+    """Call `say` before this process first compiles a function that is not on disk yet."""
+    with notices.before_compiling(say) if kernel.AVAILABLE else contextlib.nullcontext():
+        yield
 
 
 class Compiled:
@@ -128,6 +158,7 @@ class Compiled:
         queue: queue_config.QueueConfig = queue_config.QueueConfig(),
         tiers: bandwidths.Tiers = bandwidths.DEFAULT,
         times: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
+        speeds: Speeds = EQUAL,
     ) -> None:
         why = refusal(trace, scored, queue)
         if why:
@@ -135,8 +166,14 @@ class Compiled:
         fleet = scored.topology
         self.trace, self.scored, self.tiers = trace, scored, tiers
         self.times, self.references = runtimes.on_fleet(times, fleet), replay.References(fleet, tiers)
-        recorded = isinstance(times, runtimes.RecordedRuntimes)
+        recorded = isinstance(times, runtimes.RecordedRuntimes) and not speeds.by_machine
         self.slowed = slowdowns.new_slowdowns(tree.NOTHING if recorded else trace.shape.astype(np.int64))
+        self._speeds = speeds
+        self._by_rank, rank = np.unique(speeds.of_nodes(fleet)[np.argsort(fleet.tie)], return_inverse=True)
+        if len(self._by_rank) > slowdowns.SPEEDS:
+            raise ValueError(f"the machine models have {len(self._by_rank)} speeds; give at most {slowdowns.SPEEDS}")
+        if len(self._by_rank) > 1:
+            self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
         self.refused = _refused(trace, scored, tiers)
         self.classes, self.pods, self.ganged, kind, examples = _classes(trace, scored, self.refused)
@@ -150,7 +187,9 @@ class Compiled:
         urgencies = len(np.unique(trace.priority)) if len(trace) else 1
         wakes = 2 * len(trace) + 1 if queue.least_bandwidth else 0  # an arrival or an end adds one at most
         self.run = new_run(self.jobs, self.classes, urgencies, replay.SAMPLES, wakes)
-        self.quick = self._quick_parts(queue, examples) if queue.mode == "quick" else None
+        self.quick = None if queue.mode in ("fifo", "skip") else self._quick_parts(queue, examples)
+        backfills = queue.mode in ("easy", "backfill")
+        self._backfill = backfill.new_backfill(queue, examples, trace.expected_s) if backfills else None
         if len(trace):
             self.run.time[INTERVAL] = replay.sample_interval(trace)
             self.run.time[NEXT_SAMPLE] = float(trace.submit_s[0])
@@ -159,7 +198,7 @@ class Compiled:
     def _quick_parts(
         self, queue: queue_config.QueueConfig, examples: list[Gang]
     ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans"]:
-        """Return what only the queue ``quick`` needs, for classes of which these gangs are examples."""
+        """Return what only the queues that look ahead need, for classes of which these gangs are examples."""
         empty = snapshots.empty(self.scored.topology)
         answers = (engine.place(empty, gang, self.scored, self.tiers) for gang in examples)
         best = [answer.bandwidth_mb_s if isinstance(answer, placements.Placement) else 0 for answer in answers]
@@ -187,16 +226,17 @@ class Compiled:
     def _learn_slowdown(self) -> None:
         """Tell compiled code how long the job runs of which it could not say."""
         job, place = int(self.run.heap_job[self.run.totals[HEAP]]), int(self.run.totals[PLACE])
-        bandwidth_mb_s, networked = divmod(place, 2)
+        links, rank = divmod(place, slowdowns.SPEEDS)
+        bandwidth_mb_s, networked = divmod(links, 2)
         number = int(self.trace.shape[job])
         shape = self.trace.shapes[number]
         reference = self.references.of(number, shape)
-        factor = self.times.seconds(
+        factor = self._speeds.stretch(shape, float(self._by_rank[rank])) * self.times.seconds(
             1.0,
             shape,
             bandwidth_mb_s,
             reference.bandwidth_mb_s,
-            shape.gang.size * shape.gang.roles[0].request.gpus,
+            sum(role.count * role.request.gpus for role in shape.gang.roles),
             nodes=shape.gang.size if networked else 1,
             reference_nodes=reference.nodes,
         )
@@ -207,6 +247,8 @@ class Compiled:
         if self.quick is None:
             return bool(advance(self.run, self.jobs, self.classes, *fleet, self.strict, steps, self.slowed))
         state = states.State(self.run, self.jobs, self.classes, *fleet, *self.quick)
+        if self._backfill is not None:
+            return bool(backfill.advance(state, self._backfill, steps, self.slowed))
         return bool(replays.advance(state, steps, self.slowed))
 
     @property
@@ -308,7 +350,6 @@ def _classes(
     trace: jobs.Trace, scored: scorings.Scoring, refused: dict[int, reasons.Rejection]
 ) -> tuple["Classes", "arrays.Pods", "gangs.Gangs", Ints, list[Gang]]:
     """Number what jobs ask for; jobs that the queue takes for equal have one class. The last is a gang of each."""
-    fleet = scored.topology
     keys: dict[tuple[object, ...], int] = {}
     of_shape = []
     for shape in trace.shapes:
@@ -316,17 +357,41 @@ def _classes(
         of_shape.append(keys.setdefault((gang.roles, gang.constraint, gang.min_member), len(keys)))
     firsts = [of_shape.index(c) for c in range(len(keys))]
     examples = [trace.shapes[n].gang for n in firsts]
-    wanted = list(dict.fromkeys(gang.roles[0].request for gang in examples))
-    several = [gang for gang in examples if gang.size > 1]
-    bounds = [domain_capacity.bounds(fleet.tree, gang.constraint, gang.roles[0]) for gang in several]
-    rule = scored.policy.spec.gangs.devices
-    best = [gang_prices.best_possible(fleet, g.roles[0].request.gpu_models, rule, _whole_gpus(g)) for g in several]
+    wanted = list(dict.fromkeys(role.request for gang in examples for role in gang.roles))
+    ganged, first_row = _gang_rows(examples, wanted, scored)
+    classes = Classes(
+        pod=np.array([wanted.index(gang.roles[0].request) for gang in examples], dtype=np.int64),
+        gang=np.array(first_row, dtype=np.int64),
+        size=np.array([gang.size for gang in examples], dtype=np.int64),
+        whole=np.array([sum(map(_whole_gpus, gang.roles)) for gang in examples], dtype=np.int64),
+        never=np.array([n in refused for n in firsts], dtype=np.bool_),
+        last=np.array([wanted.index(gang.roles[-1].request) for gang in examples], dtype=np.int64),
+    )
+    pods = arrays.pods_of(scored, wanted)
+    kind = np.array(of_shape, dtype=np.int64)[trace.shape] if len(trace) else np.zeros(0, dtype=np.int64)
+    return classes, pods, ganged, kind, examples
+
+
+def _gang_rows(
+    examples: list[Gang], wanted: list[requests.PodRequest], scored: scorings.Scoring
+) -> tuple["gangs.Gangs", list[int]]:
+    """Return rows for every role of the gangs of several pods, and the first row of each example; -1 for a single pod."""
+    fleet, rule = scored.topology, scored.policy.spec.gangs.devices
     search = searches.Search(snapshots.empty(fleet), scored)
     priced = any(any(model_prices.weights(search, scored.demand(pod))) for pod in wanted)
     models = arrays.gpu_models(fleet) if priced else []
+    roles: list[Role] = []
+    bounds, first_row = [], []
+    for gang in examples:
+        first_row.append(len(roles) * (1 + len(models)) if gang.size > 1 else -1)
+        for role in gang.roles if gang.size > 1 else ():
+            whole = gang.constraint if role is gang.roles[-1] else TopologyConstraint(gang.constraint.required)
+            bounds.append(domain_capacity.bounds(fleet.tree, whole, role))
+            roles.append(role)
+    best = [gang_prices.best_possible(fleet, role.request.gpu_models, rule, _whole_gpus(role)) for role in roles]
     ganged = gangs.new_gangs(
-        np.array([wanted.index(gang.roles[0].request) for gang in several], dtype=np.int64),
-        np.array([gang.size for gang in several], dtype=np.int64),
+        np.array([wanted.index(role.request) for role in roles], dtype=np.int64),
+        np.array([role.count for role in roles], dtype=np.int64),
         np.array([bound.required for bound in bounds], dtype=np.int64),
         np.array(best, dtype=np.int64),
         len(fleet.tree.names),
@@ -334,23 +399,15 @@ def _classes(
         np.array([bound.preferred for bound in bounds], dtype=np.int64),
         models,
     )
-    number = {id(gang): i * (1 + len(models)) for i, gang in enumerate(several)}
-    classes = Classes(
-        pod=np.array([wanted.index(gang.roles[0].request) for gang in examples], dtype=np.int64),
-        gang=np.array([number.get(id(gang), -1) for gang in examples], dtype=np.int64),
-        size=np.array([gang.size for gang in examples], dtype=np.int64),
-        whole=np.array([_whole_gpus(gang) for gang in examples], dtype=np.int64),
-        never=np.array([n in refused for n in firsts], dtype=np.bool_),
-    )
-    pods = arrays.pods_of(scored, wanted)
-    kind = np.array(of_shape, dtype=np.int64)[trace.shape] if len(trace) else np.zeros(0, dtype=np.int64)
-    return classes, pods, ganged, kind, examples
+    for gang, row in zip(examples, first_row, strict=True):
+        if len(gang.roles) > 1:
+            ganged.last[row] = row + 1 + len(models)
+    return ganged, first_row
 
 
-def _whole_gpus(gang: Gang) -> int:
-    """Return the whole GPUs of a gang of one role."""
-    pod = gang.roles[0].request
-    return gang.size * pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0
+def _whole_gpus(role: Role) -> int:
+    """Return the whole GPUs of a role."""
+    return role.count * role.request.gpus if role.request.kind is requests.RequestKind.WHOLE else 0
 
 
 def _jobs(trace: jobs.Trace, kind: Ints, classes: "Classes") -> "Jobs":

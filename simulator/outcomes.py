@@ -125,10 +125,13 @@ class GpuTime:
         GPU-seconds that jobs held during `arrivals`.
     in_service : tuple of (float, int)
         Moments from which on so many GPUs were in service, the first before everything.
+    lost_s : float
+        Of `in_use_s`, what was undone or spent on restarting.
     """
 
     in_use_s: float
     in_service: tuple[tuple[float, int], ...]
+    lost_s: float = 0.0
 
     def in_service_s(self, first: float, last: float) -> float:
         """Return the GPU-seconds in service between two moments."""
@@ -152,6 +155,8 @@ class GpuMeter:
     ----------
     in_use_s : float
         GPU-seconds of runs that have stopped, between the first and the last arrival.
+    lost_s : float
+        Of these, what was undone or spent on restarting.
     gpus : int
         In service now.
     """
@@ -159,6 +164,7 @@ class GpuMeter:
     trace: Trace
     fleet: topologies.Topology
     in_use_s: float = 0.0
+    lost_s: float = 0.0
     gpus: int = field(init=False)
     _of_node: list[int] = field(init=False)
     _changes: list[tuple[float, int]] = field(init=False)
@@ -182,10 +188,15 @@ class GpuMeter:
         """Count a run that has stopped."""
         self.in_use_s += self._used_s(placement, start_s, end_s)
 
+    def lose(self, placement: placements.Placement, start_s: float, end_s: float) -> None:
+        """Count a part of a run that brought nothing."""
+        if end_s > start_s:
+            self.lost_s += self._used_s(placement, start_s, end_s)
+
     def read(self, running: list[tuple[placements.Placement, float]], now: float) -> GpuTime:
         """Return what has been counted, with the runs that go on since their start."""
         rest = sum(self._used_s(placement, start_s, now) for placement, start_s in running)
-        return GpuTime(self.in_use_s + rest, tuple(self._changes))
+        return GpuTime(self.in_use_s + rest, tuple(self._changes), self.lost_s)
 
     def _used_s(self, placement: placements.Placement, start_s: float, end_s: float) -> float:
         first, last = arrivals(self.trace)

@@ -20,6 +20,7 @@ from scheduler.placement import bandwidths, engine, placements, scoring_policies
 from scheduler.snapshot import snapshots, topologies
 from simulator import clock, faults, outcomes, pieces
 from simulator.collectives import runtimes
+from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace.jobs import JobShape, Trace
 
 PIECE = 256
@@ -119,6 +120,8 @@ class Replay:
         Receives every event with all that follows from it, before it is carried out.
     aged_s : sequence of float
         When the queue is served though nothing has happened, as a live scheduler does by a timer.
+    speeds : Speeds
+        Of the machine models.
     incidents : sequence of (float, Incident)
         What happens to nodes at known times, beside the faults that are drawn.
     withdrawn_s : mapping of job name to float
@@ -143,6 +146,7 @@ class Replay:
     decided: Decided | None = None
     answered: Answered | None = None
     aged_s: Sequence[float] = ()
+    speeds: Speeds = field(default=EQUAL, kw_only=True)
     incidents: Sequence[faults.Timed] = field(default=(), kw_only=True)
     withdrawn_s: Mapping[str, float] = field(default_factory=dict, kw_only=True)
     jobs: outcomes.Jobs = field(init=False)
@@ -329,6 +333,7 @@ class Replay:
         self._meter.use(placement, started, self._clock.now)
         self.jobs.run_s[row] += self._clock.now - started
         self.jobs.lost_s[row] += self._again_s(row)
+        self._meter.lose(placement, started, started + self._again_s(row))
         self.jobs.state[row] = outcomes.State.FINISHED
         self.jobs.end_s[row] = self._clock.now
         self._done += 1
@@ -497,7 +502,11 @@ class Replay:
         reference = self._reference.of(int(self.trace.shape[row]), shape)
         self.jobs.reference_mb_s[row] = reference.bandwidth_mb_s
         gpus = sum(grant.mask.bit_count() for grant in placement.grants)
-        return self.runtime.seconds(
+        nodes = self.scored.topology.nodes
+        speed = min(
+            (self.speeds.of(nodes[grant.node].machine) for grant in placement.grants if grant.mask), default=1.0
+        )
+        return self.speeds.stretch(shape, speed) * self.runtime.seconds(
             1.0,
             shape,
             placement.bandwidth_mb_s,
@@ -518,6 +527,9 @@ class Replay:
         self._evictions[reason] = self._evictions.get(reason, 0) + 1
         self.jobs.run_s[row] += ran
         self.jobs.lost_s[row] += ran - kept
+        restarted = min(now, started + self._again_s(row))
+        self._meter.lose(eviction.placement, started, restarted)
+        self._meter.lose(eviction.placement, restarted + kept, now)
         self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._stretch[row])
         self.jobs.state[row] = outcomes.State.PENDING
         self._queued_s[row] = now

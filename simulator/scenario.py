@@ -17,6 +17,7 @@ from scheduler.placement.pricing import targets
 from scheduler.snapshot import snapshots, topologies
 from simulator import compiled, faults, outcomes, pieces, replay
 from simulator.collectives import runtimes
+from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
 
 CHUNKS = 500
@@ -45,6 +46,7 @@ class Scenario:
     runtime: runtimes.RuntimeModel = field(default_factory=runtimes.RecordedRuntimes)
     seed: int = 0
     validate: bool = False
+    speeds: Speeds = EQUAL
 
     def scored(self) -> scorings.Scoring:
         """Return the policy compiled for the fleet."""
@@ -65,6 +67,7 @@ class Scenario:
             log=log,
             validate=self.validate,
             decided=decided,
+            speeds=self.speeds,
         )
 
 
@@ -162,7 +165,7 @@ def run_compiled(
     ValueError
         `compiled_refusal` has something to say.
     """
-    running = compiled.Compiled(made.trace, made.scored(), made.queue, times=made.runtime)
+    running = compiled.Compiled(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
     empty = snapshots.empty(running.scored.topology)
     busiest = Busiest(empty, free=int(empty.gpu_free.sum()))
 

@@ -4,11 +4,12 @@ import math
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, get_args
 
-Mode = Literal["fifo", "skip", "easy", "quick"]
+Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
 """Which gangs may overtake the head of the queue.
 
 `fifo` lets none, `skip` all that fit, `easy` those that fit and do not delay it. `quick` lets all that fit, those first that
-are expected to end soon, and reserves nodes for the first gang past its starvation deadline.
+are expected to end soon, and reserves nodes for the first gang past its starvation deadline. `backfill` is Slurm's kind: it lets
+those that delay no gang ahead of them. Only the simulator offers it, to replay clusters that run Slurm.
 """
 
 Way = Literal["preempt", "defragment"]
@@ -61,7 +62,7 @@ class QueueConfig:
     reservation_s : float
         Seconds within which a `Start` must be confirmed; 0 takes every start for confirmed at once.
     easy_depth : int
-        Waiting gangs behind the head that EASY back-fill looks at in one pass.
+        Waiting gangs behind the head that ``easy`` and ``backfill`` look at in one pass.
     patience_s : float
         A gang that has waited so long gets nodes reserved for it: gangs behind it in the queue are excluded
         until it starts. One gang at a time; 0 for never. In mode ``quick`` the latest starvation deadline, 0 for the default.

@@ -2,7 +2,8 @@
 
 Order. Gangs are looked at by priority, then submission; those last of a priority that would borrow from other tenants.
 ``fifo`` stops at the first that does not fit; ``skip`` goes on to others that fit; ``easy`` goes on to those that do
-not delay the first; ``quick`` is ``skip`` in the order of starvation deadlines. A running gang that lacks pods
+not delay the first, ``backfill`` to those that delay none ahead of them;
+``quick`` is ``skip`` in the order of starvation deadlines. A running gang that lacks pods
 comes before all that wait with its priority. A gang that its tenant's quota holds back holds no other tenants back; quota is
 reserved for it from its deadline on, in ``fifo`` from the start. A shape that was refused is not asked again before capacity
 appears that could matter, which changes no decision.
@@ -14,7 +15,16 @@ import math
 from collections.abc import Collection, Iterator, Set
 from dataclasses import dataclass, field, replace
 
-from scheduler.gang import backfill, better_placements, capacity_search, effects, machine_state, queues, victims
+from scheduler.gang import (
+    backfill,
+    better_placements,
+    capacity_search,
+    effects,
+    machine_state,
+    queues,
+    timetables,
+    victims,
+)
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
@@ -143,7 +153,7 @@ class Service:
                 evicted = True
             elif not entry.gone:
                 asked.update(() if entry.absent else (same,))
-                if mode == "easy":
+                if mode in ("easy", "backfill"):
                     self._serve_behind(entry.gang, in_turn)
                 if mode not in ("skip", "quick"):
                     return evicted
@@ -152,24 +162,43 @@ class Service:
     def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
         """Start gangs behind the head for which it does not start later.
 
-        The head's reservation is made when the first gang that fits asks for it: mostly none does.
+        In mode ``backfill`` the gangs between them have reservations too. Reservations are made when the first gang that fits
+        asks for them: mostly none does.
         """
         state, now = self.state, self.now
         ahead: backfill.Shadow | None = None
         known: dict[tuple[int, int], backfill.Candidate] = {}
         queued = (entry for entry in in_turn if not (entry.gone or self._held_back(entry)))
+        timetable: timetables.Timetable | None = None
+        passed: list[gangs.Gang] = []
         for entry in itertools.islice(queued, state.config.easy_depth):
             candidate = self._candidate(entry, known)
-            if candidate is None:
-                continue
-            ahead = ahead or self._shadow(head)
-            stays = (now + entry.gang.expected_s if entry.gang.expected_s else math.inf) > ahead.time
-            if stays and candidate.harmless is None:
-                candidate.harmless = backfill.beside(ahead, candidate.placement, state.scoring, state.tiers)
-            if not stays or candidate.harmless:
-                state.start(entry, replace(candidate.placement, gang=entry.gang), now)
-                if stays:
-                    bulk.take_all(ahead.at_start, candidate.placement.grants)
+            if candidate is not None and ahead is None:
+                ahead = self._shadow(head)
+                if state.config.mode == "backfill":
+                    timetable = timetables.of_running(state.snapshot, state.held, now)
+                    timetable.reserve(head, ahead.time)
+            if candidate is not None and timetable is not None:
+                while passed:
+                    timetable.reserve(passed.pop(0))
+                candidate = candidate if timetable.shortage(entry.gang) is None else None
+            if candidate is None or ahead is None or not self._overtake(entry, candidate, ahead):
+                passed.append(entry.gang)
+            elif timetable is not None:
+                timetable.take(entry.gang)
+
+    def _overtake(self, entry: queues.Waiting, candidate: backfill.Candidate, ahead: backfill.Shadow) -> bool:
+        """Start a gang behind the head unless the head would start later; return whether it started."""
+        state, now = self.state, self.now
+        stays = (now + entry.gang.expected_s if entry.gang.expected_s else math.inf) > ahead.time
+        if stays and candidate.harmless is None:
+            candidate.harmless = backfill.beside(ahead, candidate.placement, state.scoring, state.tiers)
+        if stays and not candidate.harmless:
+            return False
+        state.start(entry, replace(candidate.placement, gang=entry.gang), now)
+        if stays:
+            bulk.take_all(ahead.at_start, candidate.placement.grants)
+        return True
 
     def _held_back(self, entry: queues.Waiting) -> bool:
         """Return whether the tenant's quota holds the gang back, or is reserved for another one; say once that it does."""

@@ -382,15 +382,28 @@ def _shared_limit(search: searches.Search, group: Sequence[_Part]) -> domain_cap
     return domain_capacity.bounds(search.tree, group[0].shared or here, role)
 
 
+def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[_Part]) -> bool:
+    """Return whether no node has the GPUs for two pods of some roles."""
+    whole = (
+        part.pod.gpus * (part.pod.kind is requests.RequestKind.WHOLE)
+        for part in parts
+        for _ in range(min(part.count, 2))
+    )
+    return sum(sorted(whole)[:2]) > int(fleet.gpus.max(initial=0))
+
+
 def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[_Part]) -> list[int]:
     """Return the domains that hold every role alone and whose sums hold them all, in the order of trying."""
     snapshot, fabric_tree, rule = search.snapshot, search.tree, search.score.policy.spec.gangs.domains
     nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
     able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
     able[: search.within] = able[fabric_tree.end[search.within] :] = False
-    held = [role_choice.capacity(snapshot, part.pod, part.limit).whole for part in parts]
-    for part, whole in zip(parts, held, strict=True):
-        able &= whole >= part.count
+    held = [role_choice.capacity(snapshot, part.pod, part.limit) for part in parts]
+    for part, capacity in zip(parts, held, strict=True):
+        able &= capacity.whole >= part.count
+    if _need_own_nodes(snapshot.topology, parts):  # else domains with scattered GPUs would use up the tries
+        usable = np.any([capacity.pods for capacity in held], axis=0).astype(np.int64)
+        able &= fabric_tree.sums(usable) >= sum(part.count for part in parts)
     for _, _, free, need in refusals.sums(snapshot, [part.pod for part in parts], [part.count for part in parts]):
         able &= free >= need
     vertices = np.flatnonzero(able)
@@ -399,5 +412,5 @@ def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, part
     if rule != "opportunity-cost":
         level = max(limit.required, limit.preferred, 0)
         vertices = vertices[fabric_tree.level[vertices] <= level]
-    keys = (vertices, held[0][vertices], snapshot.free_in[vertices], -fabric_tree.level[vertices])
+    keys = (vertices, held[0].whole[vertices], snapshot.free_in[vertices], -fabric_tree.level[vertices])
     return [int(vertex) for vertex in vertices[np.lexsort(keys)]]

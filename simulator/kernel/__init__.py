@@ -10,10 +10,13 @@ rules          -- cost of one pod on one node
 rows           -- cost rows with block minima
 tree           -- the fabric and its occupancy
 gangs          -- the default domain rule
+uneven_gangs   -- gangs with a smaller last pod
 peer_rules     -- first fit, and Kueue's domain rules
 slowdowns      -- run times by place
 replay         -- the clock, and the queues ``fifo`` and ``skip``
 quick          -- the queue ``quick``
+backfill       -- the queues ``easy`` and ``backfill``
+notices        -- says that a compilation begins
 inflate        -- the FGD study's protocol
 """
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.placement.packing import default_rule
 from simulator.kernel import jit, rules, tree
 from simulator.kernel.rows import is_lost, logged
 
@@ -18,13 +19,17 @@ Ints = NDArray[np.int64]
 
 NO_LIMIT = 1 << 40
 
+NO_NODE = np.int64(-1)
+"""No Python integer, for which numba would compile a function once more."""
+
 
 class Gangs(NamedTuple):
     """Gang classes: row of their pod request, pods, required and preferred level, best possible bandwidth; and their room.
 
     `room` counts the pods that every domain can take, `fit` those of every node (0 or 1), both right up to position
     `seen` of the log of changes. Where the choice of GPU models has a price, a class has `alone` further rows behind its
-    own: its room on the nodes of one `model` each. The others are buffers of one decision.
+    own: its room on the nodes of one `model` each. Workers with a smaller last pod have its row in `last`, which has the
+    preferred level of their gang. `beam` is the default rule's. The others are buffers of one decision.
     """
 
     pod: Ints
@@ -43,6 +48,8 @@ class Gangs(NamedTuple):
     preferred: Ints = tree.NOTHING
     alone: Ints = tree.NOTHING
     model: Ints = tree.NOTHING
+    last: Ints = tree.NOTHING
+    beam: int = default_rule.NODE_BEAM
 
 
 def new_gangs(
@@ -70,6 +77,7 @@ def new_gangs(
         preferred=preferred,
         alone=np.where(model < 0, len(models), 0),
         model=model,
+        last=np.full(len(pod), -1, dtype=np.int64),
         room=np.zeros((len(pod), vertices), dtype=np.int64),
         fit=np.zeros((len(pod), nodes), dtype=np.int8),
         seen=np.full(len(pod), -1, dtype=np.int64),
@@ -120,17 +128,17 @@ def _count(gangs, fabric, nodes, pods, c, row):  # type: ignore[no-untyped-def]
 
 
 @jit.hot
-def choose(gangs, fabric, counts, nodes, pods, c):  # type: ignore[no-untyped-def]
+def choose(gangs, fabric, counts, nodes, pods, c, within=0):  # type: ignore[no-untyped-def]
     """Fill ``gangs.chosen`` with the nodes of a gang, ascending; return ``(nodes, bandwidth)``, (0, 0) without room.
 
-    Compared are two domains with all nodes and, where GPU models have a price, two with the nodes of each.
+    Compared are two domains in `within` with all nodes and, where GPU models have a price, two with the nodes of each.
     """
     need = gangs.need[c]
     coarsest = 0
     least = 0
     speed = -1
     for own in range(c, c + _alone(gangs, c) + 1):
-        first, second = _two_tightest(gangs, fabric, counts, own)
+        first, second = _two_tightest(gangs, fabric, counts, own, within)
         if own == c:
             if first < 0:
                 return 0, 0
@@ -141,7 +149,7 @@ def choose(gangs, fabric, counts, nodes, pods, c):  # type: ignore[no-untyped-de
         for domain in (first, second):
             if domain >= 0:
                 _fill(gangs, fabric, counts, own, domain, gangs.other)
-                price, its = _price(gangs, fabric, counts, nodes, pods, c, gangs.other)
+                price, its = price_of(gangs, fabric, counts, nodes, pods, c, gangs.other)
                 if speed < 0 or price < least:
                     least = price
                     speed = its
@@ -151,15 +159,17 @@ def choose(gangs, fabric, counts, nodes, pods, c):  # type: ignore[no-untyped-de
 
 
 @jit.hot
-def _two_tightest(gangs, fabric, counts, c):  # type: ignore[no-untyped-def]
+def _two_tightest(gangs, fabric, counts, c, within):  # type: ignore[no-untyped-def]
     """Return the first two domains of the finest level that holds the gang, -1 where there is none."""
     need = gangs.need[c]
-    for level in range(len(fabric.first_at) - 2, gangs.required[c] - 1, -1):
+    finest = len(fabric.first_at) - (3 if need > 1 else 2)  # a node holds one pod
+    low, high = fabric.first_node[within], fabric.last_node[within]
+    for level in range(finest, max(gangs.required[c], fabric.level[within]) - 1, -1):
         first = -1
         second = -1
         for i in range(fabric.first_at[level], fabric.first_at[level + 1]):
             vertex = fabric.at[i]
-            if gangs.room[c, vertex] < need:
+            if gangs.room[c, vertex] < need or not low <= fabric.first_node[vertex] < high:
                 continue
             if first < 0 or _before(gangs, fabric, counts, c, vertex, first):
                 second = first
@@ -334,10 +344,10 @@ def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def
 
 
 @jit.hot
-def _price(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
+def price_of(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
     """Return price and bandwidth of a gang on these nodes; twin of ``gang_price.prices``."""
     p, need = gangs.pod[c], gangs.need[c]
-    speed = bandwidth(gangs, fabric, nodes, pods, c, chosen)
+    speed = bandwidth(gangs, fabric, nodes, pods, c, chosen, NO_NODE)
     whole = pods.kind[p] == rules.WHOLE
     k = pods.gpus[p] if whole else 0
     short = 0
@@ -384,12 +394,14 @@ def _models(fabric, need, chosen):  # type: ignore[no-untyped-def]
 
 
 @jit.inner
-def bandwidth(gangs, fabric, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
-    """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidth.predict``."""
-    p, need = gangs.pod[c], gangs.need[c]
+def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignore[no-untyped-def]
+    """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidth.predict``.
+
+    The node `smaller`, if there is one, is among the chosen ones and has the last pod.
+    """
+    p, need = gangs.pod[c], gangs.need[c] + (smaller >= 0)
     if pods.kind[p] != rules.WHOLE or need * pods.gpus[p] < 2:
         return 0
-    k = pods.gpus[p]
     inside = NO_LIMIT
     link = NO_LIMIT
     groups = 0
@@ -401,7 +413,9 @@ def bandwidth(gangs, fabric, nodes, pods, c, chosen):  # type: ignore[no-untyped
     for i in range(need):
         node = chosen[i]
         shape = fabric.shape[node]
-        at = fabric.start[shape] + mask_of(fabric, nodes, pods, p, node, k)
+        own = gangs.pod[gangs.last[c]] if node == smaller else p
+        k = pods.gpus[own]
+        at = fabric.start[shape] + mask_of(fabric, nodes, pods, own, node, k)
         if k > 1:
             inside = min(inside, fabric.ring[at])
         link = min(link, fabric.link[shape])

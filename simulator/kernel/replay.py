@@ -1,6 +1,7 @@
 """The queue and the clock, compiled: twin of ``gang.machine`` and ``simulator.replay`` for plain workloads.
 
-Plain means: lone pods, and gangs of which a node holds at most one pod; queue modes ``skip`` and ``fifo`` without quotas
+Plain means: lone pods, and gangs of which a node holds at most one pod, the last of which may be smaller;
+ queue modes ``skip`` and ``fifo`` without quotas
 or preemption; nothing breaks. There it makes the same decisions at the same moments.
 """
 
@@ -9,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from simulator.kernel import gangs, jit, peer_rules, rows, rules, slowdowns, tree
+from simulator.kernel import gangs, jit, peer_rules, rows, rules, slowdowns, tree, uneven_gangs
 
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
@@ -43,7 +44,7 @@ LAST = 1 << 62
 class Classes(NamedTuple):
     """What jobs ask for, by class: row of the pod request, row in `Gangs` (-1 for lone pods), pods, whole GPUs needed.
 
-    `never` marks classes that not even the empty fleet holds.
+    `never` marks classes that not even the empty fleet holds. `last` is the row of the request of the last pod.
     """
 
     pod: Ints
@@ -51,6 +52,7 @@ class Classes(NamedTuple):
     size: Ints
     whole: Ints
     never: NDArray[np.bool_]
+    last: Ints = tree.NOTHING
 
 
 class Jobs(NamedTuple):
@@ -209,7 +211,8 @@ def schedule_ends(run, jobs, nodes, fabric, slowed):  # type: ignore[no-untyped-
         job = run.heap_job[run.totals[HEAP]]
         factor = 1.0
         if slowed is not None:
-            run.totals[PLACE] = 2 * jobs.bandwidth[job] + _is_networked(run, jobs, nodes, fabric, job)
+            links = 2 * jobs.bandwidth[job] + _is_networked(run, jobs, nodes, fabric, job)
+            run.totals[PLACE] = links * slowdowns.SPEEDS + _slowest(run, jobs, slowed.speed_rank, job)
             factor = slowdowns.factor_of(slowed, job, run.totals[PLACE])
         if factor == slowdowns.UNKNOWN:
             return False
@@ -227,6 +230,17 @@ def _is_networked(run, jobs, nodes, fabric, job):  # type: ignore[no-untyped-def
         if first < 0 or fabric.fabric[nodes.order[run.slot_row[jobs.slot[job] + i]]] != first:
             return True
     return False
+
+
+@jit.hot
+def _slowest(run, jobs, speed_rank, job):  # type: ignore[no-untyped-def]
+    """Return the least rank by speed among the nodes of a job."""
+    if len(speed_rank) == 0:
+        return 0
+    least = slowdowns.SPEEDS
+    for slot in range(jobs.slot[job], jobs.slot[job] + jobs.nodes[job]):
+        least = min(least, speed_rank[run.slot_row[slot]])
+    return least
 
 
 @jit.inner
@@ -283,15 +297,25 @@ def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, 
     p = classes.pod[c]
     gang = classes.gang[c]
     if gang >= 0:
-        gangs.refresh(ganged, fabric, nodes, pods, scored, gang)
-        if fabric.rule == tree.OPPORTUNITY:
-            placed, speed = gangs.choose(ganged, fabric, counts, nodes, pods, gang)
+        last = ganged.last[gang]
+        for turn in range(1 + (last >= 0)):
+            gangs.refresh(ganged, fabric, nodes, pods, scored, last if turn else gang)
+        within = uneven_gangs.domain(ganged, fabric, counts, gang) if last >= 0 else 0
+        if within < 0:
+            return NO_ROOM
+        if last >= 0 and (fabric.rule != tree.OPPORTUNITY or ganged.need[gang] == 1):
+            uneven_gangs.choose_nodes(ganged, fabric, counts, nodes, pods, gang, within)
+            placed, speed = ganged.need[gang], 0
+        elif fabric.rule == tree.OPPORTUNITY:
+            placed, speed = gangs.choose(ganged, fabric, counts, nodes, pods, gang, within)
         else:
             placed = peer_rules.choose(ganged, fabric, gang)
-            speed = gangs.bandwidth(ganged, fabric, nodes, pods, gang, ganged.chosen) if placed else 0
+            speed = gangs.bandwidth(ganged, fabric, nodes, pods, gang, ganged.chosen, gangs.NO_NODE) if placed else 0
         for i in range(placed):
             run.slot_row[slot + i] = fabric.row[ganged.chosen[i]]
             run.slot_mask[slot + i] = gangs.mask_of(fabric, nodes, pods, p, ganged.chosen[i], pods.gpus[p])
+        if last >= 0:
+            return uneven_gangs.add_last(run, ganged, fabric, counts, nodes, pods, gang, within, slot)
         return speed if placed else NO_ROOM
     row = _lone(run, nodes, pods, rule, scored, p)
     if row < 0:
@@ -312,9 +336,11 @@ def start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, sp
     hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, True)
     jobs.nodes[job] = size
     jobs.bandwidth[job] = speed
-    jobs.level[job] = gangs.common_level(
-        fabric, nodes.order[run.slot_row[slot]], nodes.order[run.slot_row[slot + size - 1]]
-    )
+    first, last = nodes.order[run.slot_row[slot]], nodes.order[run.slot_row[slot + size - 1]]
+    before_last = nodes.order[
+        run.slot_row[max(slot, slot + size - 2)]
+    ]  # nodes ascend, but for that of a smaller last pod
+    jobs.level[job] = gangs.common_level(fabric, min(first, last), max(before_last, last))
     jobs.state[job] = RUNNING
     jobs.start[job] = run.time[NOW]
     run.totals[WAITING] -= 1
@@ -336,9 +362,11 @@ def _lone(run, nodes, pods, rule, scored, p):  # type: ignore[no-untyped-def]
 def hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, takes):  # type: ignore[no-untyped-def]
     """Take what the slots of a job say, or give it back."""
     c = jobs.kind[job]
-    for slot in range(jobs.slot[job], jobs.slot[job] + classes.size[c]):
+    stop = jobs.slot[job] + classes.size[c]
+    for slot in range(jobs.slot[job], stop):
         row, held = run.slot_row[slot], run.slot_mask[slot]
-        _change(run, nodes, pods, rule, scored, fabric, counts, row, classes.pod[c], held, -1 if takes else 1)
+        p = classes.last[c] if slot == stop - 1 and c < len(classes.last) else classes.pod[c]
+        _change(run, nodes, pods, rule, scored, fabric, counts, row, p, held, -1 if takes else 1)
 
 
 @jit.inner

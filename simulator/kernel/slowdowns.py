@@ -9,24 +9,28 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from simulator.kernel import jit
+from simulator.kernel import jit, tree
 
 Ints = NDArray[np.int64]
 
 UNKNOWN = -1.0
 
+SPEEDS = 64
+"""Different speeds that the nodes of a fleet may have."""
+
 
 class Slowdowns(NamedTuple):
     """The `shape` of every job, and for every shape the places that it has had, `known` of them.
 
-    A `place` is a number for a bandwidth and whether a network joins the nodes. A table without jobs leaves all run times as
-    they were recorded.
+    A `place` is a number for a bandwidth, whether a network joins the nodes, and the least `speed_rank` of their rows. A table
+    without jobs leaves all run times as they were recorded.
     """
 
     shape: Ints
     known: Ints
     place: Ints
     factor: NDArray[np.float64]
+    speed_rank: Ints = tree.NOTHING
 
 
 def new_slowdowns(shape: Ints) -> Slowdowns:

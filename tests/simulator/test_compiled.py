@@ -13,14 +13,14 @@ from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
 from scheduler.model.machine_models import catalog
 from scheduler.model.nodes import NodeTopology
-from scheduler.placement import scoring_policies, scorings
+from scheduler.placement import engine, scoring_policies, scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies
 from simulator import compiled, faults, kernel, replay
-from simulator.collectives import runtimes
+from simulator.collectives import runtimes, speeds
 from simulator.fleet import fleets
 from simulator.packing_study import inflation
-from simulator.trace import samples, synthetic
+from simulator.trace import pods, samples, synthetic
 from simulator.trace.jobs import JobShape, Trace, build
 from simulator.trace.traces import read
 from tests.bench.queues import waits
@@ -30,6 +30,8 @@ pytestmark = [
     pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed"),
     pytest.mark.timeout(1800),  # its stage runs at low priority
 ]
+
+SEEDS = (2, 3)
 
 COLUMNS = [
     *("state", "start_s", "end_s", "wait_s", "run_s", "reference_s", "lost_s", "starts"),
@@ -134,14 +136,21 @@ def talking_trace(seed: int, jobs: int) -> Trace:
     )
 
 
-def same_replay(trace: Trace, scored: scorings.Scoring, queue: queue_config.QueueConfig, steps: int) -> list[str]:
+def same_replay(
+    trace: Trace,
+    scored: scorings.Scoring,
+    queue: queue_config.QueueConfig,
+    steps: int,
+    fast: speeds.Speeds = speeds.EQUAL,
+) -> list[str]:
     """Hold compiled code, in pieces of some steps, to the machine; return the machine's log."""
     times, log = runtimes.by_name("collectives"), []
-    twin = compiled.Compiled(trace, scored, queue, times=times)
+    twin = compiled.Compiled(trace, scored, queue, times=times, speeds=fast)
     while twin.advance(steps):
         pass
     outcome = twin.outcome()
-    plain = replay.Replay(trace, scored, queue, runtimes.on_fleet(times, scored.topology), log=log.append).run()
+    times = runtimes.on_fleet(times, scored.topology)
+    plain = replay.Replay(trace, scored, queue, times, log=log.append, speeds=fast).run()
     for column in COLUMNS:
         np.testing.assert_array_equal(getattr(outcome.jobs, column), getattr(plain.jobs, column), column)
     assert (outcome.events, outcome.series.time_s) == (plain.events, plain.series.time_s)
@@ -183,6 +192,59 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
     assert "waits up to" in said and "closed to it" in said, "gangs should wait for better places, and nodes be kept"
 
 
+def with_odd_sizes(trace: Trace, seed: int) -> Trace:
+    """Turn a third of the jobs into workers with a smaller last pod, with every kind of level."""
+    levels = [("", ""), ("", "rack"), ("", "block"), ("block", ""), ("block", "rack")]
+    odd = [pods.training(gpus, pods.PodSize(8, 7_000, 16_000)) for gpus in (9, 11, 13, 15, 17, 20, 30)]
+    shapes = [
+        replace(each, gang=replace(each.gang, constraint=TopologyConstraint(*own))) for each in odd for own in levels
+    ]
+    random = np.random.default_rng(seed)
+    drawn = len(trace.shapes) + random.integers(len(shapes), size=len(trace))
+    shape = np.where(random.random(len(trace)) < 1 / 3, drawn, trace.shape).astype(np.int32)
+    return replace(trace, shapes=(*trace.shapes, *shapes), shape=shape)
+
+
+@pytest.mark.parametrize(
+    ("name", "mode"),
+    [
+        *(("muster", mode) for mode in ("skip", "quick", "easy", "backfill")),
+        *(("dra-first-fit", "backfill"), ("kueue-tas-best-fit", "fifo"), ("kueue-tas-least-free", "easy")),
+    ],
+)
+def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: queue_config.Mode) -> None:
+    fast = speeds.Speeds({"l40s-8": 0.4, "gb200-nvl72": 2.5})
+    for seed in SEEDS:
+        made = (wired_fleet(seed), talking_trace(seed, 120)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 120))
+        fleet, trace = made[0], with_owners(with_odd_sizes(made[1], seed), seed)
+        scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+        queue = queue_config.QueueConfig(
+            mode, least_bandwidth=0 if mode == "skip" else 60, easy_depth=(100, 7)[seed % 2]
+        )
+        log = same_replay(trace, scored, queue, 1 + 50 * seed, fast)
+        assert sum('"Wait"' in line for line in log) > 5, "the trace should make jobs wait"
+
+
+def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
+    """Every rack has a free node for the worker and four more GPUs, but on two nodes."""
+    nodes = {f"n{n:03}": catalog.build("hgx-h100", f"n{n:03}") for n in range(3 * engine.TRIES)}
+    paths = {name: (f"r{n // 3:02}",) for n, name in enumerate(nodes)}
+    fleet = topologies.compile_topology(fabrics.from_paths(nodes, paths, ("rack",)))
+    trace = build(
+        "racks",
+        [pods.training(6), pods.training(11)],
+        names=[f"job-{n}" for n in range(len(nodes) + 1)],
+        submit_s=[0] * len(nodes) + [20],
+        duration_s=[10, 100, 100] * engine.TRIES + [1],
+        shape=[0] * len(nodes) + [1],
+    )
+    chosen = policies.load("muster")
+    spec = chosen.spec.model_copy(update={"pods": scoring_policies.PodScoring(rule="most-allocated")})
+    scored = scorings.compile_scoring(chosen.model_copy(update={"spec": spec}), fleet)
+    log = [json.loads(line) for line in same_replay(trace, scored, queue_config.QueueConfig(), 50)]
+    assert [line["t"] for line in log if line["effect"] == "Start"][-1] == 20
+
+
 def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> None:
     trace = waits.demand(traces / "gavel-philly/2869ce.csv", 0.95, seed=1)
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet(), targets.from_requests(trace.requests()))
@@ -216,13 +278,15 @@ def test_what_is_not_plain_is_refused_with_the_reason() -> None:
     fleet, trace = mixed_fleet(), plain_trace(0, 20)
     scored = scorings.compile_scoring(policies.load("muster"), fleet)
     assert compiled.refusal(trace, scored, queue_config.QueueConfig()) == ""
-    assert "EASY" in compiled.refusal(trace, scored, queue_config.QueueConfig(mode="easy"))
+    assert "preemption" in compiled.refusal(trace, scored, queue_config.QueueConfig(preempt=True))
     assert "failures" in compiled.refusal(trace, scored, queue_config.QueueConfig(), faults.Faults(node_mtbf_s=1e6))
     several = Gang("shared", (Role("w", 2, requests.PodRequest(gpus=1)),))
     other = build(
         "x", [JobShape(several)], names=["a"], submit_s=[0.0], duration_s=[1.0], shape=np.zeros(1, dtype=np.int32)
     )
-    assert "several pods" in compiled.refusal(other, scored, queue_config.QueueConfig())
+    assert compiled.refusal(other, scored, queue_config.QueueConfig()).startswith("job a: a node can hold several pods")
+    sharing = replace(other, shapes=(pods.training(7, pods.PodSize(5)),))
+    assert "each on a node of its own" in compiled.refusal(sharing, scored, queue_config.QueueConfig())
     with pytest.raises(ValueError, match="several pods"):
         compiled.Compiled(other, scored)
 

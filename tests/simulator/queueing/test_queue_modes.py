@@ -113,6 +113,23 @@ def test_easy_fills_the_hole_that_fifo_leaves(short: float) -> None:
     assert (fifo["wide"][0], fifo["short"][0], fifo["long"][0]) == (10.0, 15.0, 15.0)
 
 
+@pytest.mark.parametrize(("mode", "expected"), [("easy", (53.0, 3.0)), ("backfill", (15.0, 20.0))])
+def test_backfill_delays_no_job_ahead_where_easy_protects_only_the_head(
+    mode: str, expected: tuple[float, float]
+) -> None:
+    """The long job leaves the head its GPUs, but not the second job, which needs all four."""
+    jobs = [
+        small.Job("a", 0.0, 10.0, gpus=3),
+        small.Job("head", 1.0, 5.0, gpus=2),
+        small.Job("second", 2.0, 5.0, gpus=4),
+        small.Job("short", 2.5, 0.25, gpus=1),
+        small.Job("long", 3.0, 50.0, gpus=1),
+    ]
+    starts = small.run(jobs, small.scored(small.racks([[4]])), mode).starts()
+    assert (starts["head"][0], starts["short"][0]) == (10.0, 2.5)
+    assert (starts["second"][0], starts["long"][0]) == expected
+
+
 def test_two_that_are_harmless_alone_are_not_so_together() -> None:
     """Five of eight GPUs are promised from 10 s on; three are left over, and not twice."""
     jobs = [
