@@ -63,6 +63,11 @@ class Faults:
         if not 0 < self.repair_s < float("inf"):
             raise ValueError(f"repair_s must be above 0, got {self.repair_s}")
 
+    @property
+    def any(self) -> bool:
+        """Return whether anything fails or is under maintenance."""
+        return bool(self.gpu_mtbf_s or self.node_mtbf_s or self.domain_mtbf_s or self.maintenance)
+
     def kept_s(self, run_s: float) -> float:
         """Return how much of an interrupted run survives in checkpoints."""
         return run_s // self.checkpoint_s * self.checkpoint_s if self.checkpoint_s else 0.0

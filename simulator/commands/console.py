@@ -78,6 +78,11 @@ def note(notes: Iterable[str]) -> None:
         click.echo(f"note: {words}", err=True)
 
 
+def assumptions(sentences: Iterable[str]) -> None:
+    """Print what the answers above rest on."""
+    click.echo("\n".join(["", "Assumptions:", *(f"- {sentence}" for sentence in sentences), ""]))
+
+
 def put_json(value: Any) -> None:
     """Print one JSON document with sorted keys on stdout, for programs."""
     click.echo(json.dumps(value, indent=2, sort_keys=True, ensure_ascii=False, allow_nan=False))

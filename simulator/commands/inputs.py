@@ -4,7 +4,7 @@ import collections
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import click
 import numpy as np
@@ -73,11 +73,15 @@ def with_options(decorators: Sequence[Any], command: Callable[..., Any]) -> Call
     return command
 
 
-QUEUES = click.Choice(["fifo", "skip", "easy", "quick"])
+QUEUES = click.Choice(["fifo", "skip", "easy", "quick", "backfill"])
 PERCENT = click.IntRange(0, 100)
 SECONDS = click.FloatRange(0, 31_536_000)
 LIVE = config.Config.model_fields
-LIVE_QUEUE = f"A live scheduler does {LIVE['queue'].default}, with --least-bandwidth {LIVE['least_bandwidth'].default}."
+LIVE_QUEUES = click.Choice(get_args(LIVE["queue"].annotation))
+LIVE_QUEUE = (
+    f"backfill is Slurm's kind. A live scheduler does {LIVE['queue'].default},"
+    f" with --least-bandwidth {LIVE['least_bandwidth'].default}."
+)
 BANDWIDTH_HELP = "Percent of its best bandwidth below which a gang waits for a better place until it is due."
 PATIENCE_HELP = "Seconds after which a waiting gang is overtaken no more; 0 for the rule's own bound, if it has one."
 

@@ -1,9 +1,10 @@
 """``muster-sim plan``: cases side by side, and how much reaches a goal."""
 
-import datetime
+import collections
 import functools
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -13,19 +14,34 @@ import numpy as np
 from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
 from simulator import faults, scenario, settings, whole_files, workers
 from simulator.collectives import runtimes
-from simulator.commands import console, inputs, replay
+from simulator.commands import console, inputs, replay, slow_paths
 from simulator.fleet import fleets
-from simulator.planning import cases, demands, goals, plan_documents, plan_pages, purchases, searches, tables
-from simulator.report import results, sheet, units
+from simulator.planning import (
+    calibrations,
+    cases,
+    demands,
+    goals,
+    machine_terms,
+    mixes,
+    plan_answers,
+    plan_documents,
+    plan_pages,
+    purchases,
+    quota_proposals,
+    searches,
+    tables,
+)
+from simulator.report import page, results, sheet, units
 from simulator.trace import cell_values, jobs, pods, samples, synthetic, traces
 
 DAYS_A_MONTH = 30.44
 
 WORDS = {"load": "load {:g}", "least_bandwidth": "bandwidth {} %", "patience_s": "patience {:g} s"}
 """Names of columns by the field that is different; others are called after the file or the name."""
+
+TERM = re.compile(r"\s*(?:(?P<machine>[^=]*[^=\s])\s*=\s*)?(?P<number>(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)\s*")
 
 
 def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -46,7 +62,7 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
     "queues",
     multiple=True,
     type=inputs.QUEUES,
-    show_default="skip",
+    show_default="the rule that fits the recorded starts best, else skip",
     help=f"Who may overtake; each is a column. {inputs.LIVE_QUEUE}",
 )
 @click.option(
@@ -63,9 +79,16 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
 @click.option("--faults", "broken", multiple=True, help="Faults document; each is a column.")
 @click.option("--outage", "outages", multiple=True, metavar="DOMAIN@START+DURATION", help="Each is a column.")
 @click.option("--goal", default="", help='What is enough, such as "wait p90 of 64 GPUs < 30min".')
-@click.option("--grow", default="", metavar="MACHINE", help="Look for the number of machines that reaches the goal.")
+@click.option(
+    "--grow", multiple=True, metavar="MACHINE", help="Find how many reach the goal; of several, the cheapest mix."
+)
 @click.option("--growth", type=float, default=0.0, help="Per cent more jobs a month: when is the goal missed?")
-@click.option("--price", type=float, default=0.0, help="Cost of a GPU for an hour.")
+@click.option("--speed", multiple=True, metavar="MACHINE=N", help="Speed of one GPU of a machine; today's have 1.")
+@click.option("--price", multiple=True, metavar="[MACHINE=]N", help="Cost of a GPU for an hour, of one machine or all.")
+@click.option("--power", multiple=True, metavar="MACHINE=KW", help="Power of a whole machine.")
+@click.option("--energy-price", type=click.FloatRange(0), default=0.0, help="Cost of a kWh.")
+@click.option("--max-power", type=click.FloatRange(0), default=0.0, metavar="KW", help="Limit for what --grow adds.")
+@click.option("--propose-quotas", is_flag=True, help="Add a column with quotas in proportion to the tenants' use.")
 @click.option("--out", type=click.Path(path_type=Path), help="Folder for the report and the figures.")
 @click.option("--draws", type=click.IntRange(0, 1000), default=10, show_default=True, help="Demands drawn anew.")
 @runtime_options("none")
@@ -75,53 +98,49 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
 def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | None, **given: Any) -> None:
     """Answer a planning question about TRACE, a file with jobs; or what a Plan document asks.
 
+    If the trace has recorded starts, the plan first compares them with its replay, and says whether it can be trusted.
+
     The first column is today: the first of each option. Every further fleet, load, quota, queue rule, policy and outage is
     a column in which only that is different. In brackets stands how the answer varies when the trace's weeks are drawn anew.
 
     \b
     muster-sim plan jobs.csv --fleet fleet.yaml --load 1 --load 1.4
-    muster-sim plan jobs.csv --fleet fleet.yaml --add hgx-h100=16 --add gb200-nvl72=36 --runtime collectives
+    muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 < 1h" --grow hgx-h100 --grow hgx-b200 \\
+        --speed hgx-b200=2 --price hgx-h100=2.5 --price hgx-b200=4
     muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 of 64 GPUs < 30min" --grow hgx-h100
     muster-sim plan jobs.csv --fleet fleet.yaml --goal "wait p90 < 1h" --growth 3
     """
     path = Path(trace)
     spec = plan_documents.read(path) if plan_documents.is_plan(path) else _spec(trace, given)
-    reading = Reading(spec, given)
-    made = [reading.case("today", spec), *(reading.case(case.name, case) for case in spec.cases)]
-    noted = (
-        note for case in made for note in (*fleets.notes(case.fleet), *inputs.missing_gpus(case.trace, case.fleet))
-    )
-    console.note([*made[0].trace.notes, *noted])
     goal = goals.parse(spec.goal) if spec.goal else None
-    if goal:
-        goals.check(goal, made[0].trace)
-    if (spec.grow or spec.growth_percent) and goal is None:
+    if (spec.kinds or spec.growth_percent) and goal is None:
         console.refuse('--grow and --growth need a --goal, such as "wait p90 < 1h"')
-    draws = given["draws"] if demands.block_s(made[0].trace) else 0
+    planner = _Planner(Reading(spec, given), goal, slow_paths.Preparation(workers))
     if out:
         results.check(out)
-    with scenario.interruptible() as stopped:
+    with scenario.interruptible() as stopped, slow_paths.announcing_compilation():
         running = (workers, stopped)
-        answers = list(_answers(made[0], spec, goal, draws, running)) if goal else []
-        sentences = [sentence for _, sentence in answers]
-        rows = tables.rows(made[0].trace, spec.price)
-        values = _values(made, spec.price, draws, running)
-        names = [case.name for case in made]
-        said = tables.answers(rows, names, values)
-        sentences += said[1:] if sentences else said
-        table = tables.table(rows, names, values)
-        result = _as_json(sentences, made, values)
+        answered = planner.answer(running)
         if out:
-            asked = plan_pages.Question(made[0], goal, spec.grow, answers[0][0] if spec.grow else None, draws)
+            if cases.FAST_JOBS * cases.OFTEN < len(planner.made[0].trace) <= plan_pages.MAP_JOBS:
+                console.note(["the map of the report needs one replay in the engine, up to a minute"])
             with results.exchanging(out) as folder:
-                write(folder, asked, (sentences, table, result), running)
+                write(folder, planner.question, answered, running)
+                if spec.propose_quotas:
+                    whole_files.write_text(folder / "quotas.yaml", quota_proposals.document(planner.proposed))
         if stopped():
             raise click.Abort
+    sentences, table, result = answered
     if as_json:
         console.put_json(result)
         return
-    for sentence in sentences:
-        click.echo(sentence)
+    opening = planner.calibration.sentences() if planner.calibration else []
+    if planner.calibration:
+        click.echo("\n".join(opening))
+        console.show([planner.calibration.table()])
+        click.echo()
+    click.echo("\n".join(sentences[len(opening) :]))
+    console.assumptions(result["assumptions"])
     console.show([table])
     if out:
         click.echo(f"{out / 'report.html'}", err=True)
@@ -159,14 +178,15 @@ class Reading:
 
     spec: plan_documents.PlanSpec
     given: Mapping[str, Any]
+    _traces: dict[pods.PodSize, jobs.Trace] = field(default_factory=dict)
 
     def case(self, name: str, own: plan_documents.Settings) -> cases.Case:
         """Return one column: its own settings, then those of the plan."""
         base = self.spec
 
-        def chosen(field: str, default: Any = None) -> Any:
-            value = getattr(own, field)
-            value = getattr(base, field) if value in (None, (), {}) else value
+        def chosen(setting: str, default: Any = None) -> Any:
+            value = getattr(own, setting)
+            value = getattr(base, setting) if value in (None, (), {}) else value
             return default if value in (None, (), {}) else value
 
         source = chosen("fleet")
@@ -175,10 +195,10 @@ class Reading:
         fleet = purchases.with_machines(fleets.read(source, rack_nodes=self.given["rack_nodes"]), chosen("add", {}))
         quota, broken = chosen("quota"), chosen("faults")
         tenants = settings.quotas(Path(quota)) if quota else ()
-        trace = self.trace(fleet)
+        trace = self.trace(fleet, list(chosen("add", {})))
         inputs.refuse_without_quota(trace, tenants)
         failing = settings.broken(Path(broken)) if broken else faults.Faults()
-        windows = tuple(_window(outage, fleet) for outage in chosen("outages", ()))
+        windows = tuple(_window(outage, fleet, trace) for outage in chosen("outages", ()))
         return cases.Case(
             name=name,
             trace=trace,
@@ -196,13 +216,16 @@ class Reading:
             load=chosen("load", 1.0),
         )
 
-    def trace(self, fleet: fabrics.Fabric) -> jobs.Trace:
-        """Return the jobs, from the first submission on."""
-        path, size = Path(self.spec.trace), pods.of_fleet(fleet.nodes(), self.given["gpus_per_pod"] or 0)
-        if self.spec.grow:  # the machines that are looked for shall take the jobs too
-            purchases.unit(self.spec.grow)
-            most = len(catalog.build(self.spec.grow, "new").gpus)
-            size = replace(size, gpus_per_node=min(most, size.gpus_per_node))
+    def trace(self, fleet: fabrics.Fabric, bought: Sequence[str] = ()) -> jobs.Trace:
+        """Return the jobs, in pods that the fleet can hold, and each kind of machine that is bought."""
+        size = pods.of_fleet(fleet.nodes(), self.given["gpus_per_pod"] or 0)
+        size = replace(size, gpus_per_node=min([size.gpus_per_node, *map(purchases.gpus, bought)]))
+        if size not in self._traces:
+            self._traces[size] = self._read(size)
+        return self._traces[size]
+
+    def _read(self, size: pods.PodSize) -> jobs.Trace:
+        path = Path(self.spec.trace)
         if inputs.is_workload(path) or (self.spec.trace == "demo" and not path.exists()):
             drawn = samples.demo() if self.spec.trace == "demo" else synthetic.read(path)
             trace = synthetic.generate(drawn, np.random.default_rng(0))
@@ -220,6 +243,7 @@ class Measuring:
     columns: Sequence[cases.Case]
     price: float
     ready: dict[int, cases.Ready]
+    extras: tables.Extras = tables.Extras()
 
     def __call__(self, item: tuple[int, int], stopped: workers.Stopped) -> dict[str, float] | None:
         """Return the figures of a case, by number, and a seed."""
@@ -229,16 +253,17 @@ class Measuring:
         result = self.ready[number].run(seed, stopped)
         if result is None:
             return None
-        return {row.name: row.value(result) for row in tables.rows(self.columns[0].trace, self.price)}
+        rows = tables.rows(self.columns[0].trace, self.price, self.extras)
+        return {row.name: row.value(result) for row in rows} | tables.mean_waits(result)
 
 
-def _values(made: Sequence[cases.Case], price: float, draws: int, running: Running) -> list[list[dict[str, float]]]:
+def _values(measuring: Measuring, draws: int, running: Running) -> list[list[dict[str, float]]]:
     """Return the figures of every case and draw."""
-    processes, stopped = running
+    (processes, stopped), made = running, measuring.columns
     items = [(number, seed) for number in range(len(made)) for seed in range(draws + 1)]
     values: list[dict[str, float]] = []
     with replay.progress("plan", "replays") as step:
-        for answer in workers.answers(Measuring(made, price, {}), items, processes, stopped):
+        for answer in workers.answers(measuring, items, processes, stopped):
             if answer is None:
                 raise click.Abort
             values.append(answer)
@@ -246,38 +271,154 @@ def _values(made: Sequence[cases.Case], price: float, draws: int, running: Runni
     return [values[number * (draws + 1) : (number + 1) * (draws + 1)] for number in range(len(made))]
 
 
-def _answers(
-    base: cases.Case, spec: plan_documents.PlanSpec, goal: goals.Goal, draws: int, running: Running
-) -> Iterator[tuple[int | None, str]]:
-    """Yield the number for the demand as recorded and a sentence, for each question."""
-    if spec.grow:
-        unit = purchases.unit(spec.grow)
-        answer = searches.search(searches.Growing(base, goal, spec.grow), draws, *running)
-        racks = f" (racks of {unit})" if unit > 1 else ""
-        yield answer.recorded, f"{goal.words}: {answer.machines(spec.grow + racks)}"
-    if spec.growth_percent:
-        lasting = searches.Lasting(base, goal, spec.growth_percent / 100)
-        answer = searches.search(lasting, draws, *running)
-        yield answer.recorded, f"{goal.words}, at {spec.growth_percent:g} % a month: {_month(answer)}"
+class _Planner:
+    """Reads the cases of a plan, then calibrates, searches and measures; purchases that it finds become cases too."""
+
+    def __init__(self, reading: Reading, goal: goals.Goal | None, preparation: slow_paths.Preparation) -> None:
+        self.reading, self.spec, self.goal, self.preparation = reading, reading.spec, goal, preparation
+        spec = reading.spec
+        made = [reading.case("today", spec), *(reading.case(case.name, case) for case in spec.cases)]
+        terms = machine_terms.of_plan(spec, [case.fleet for case in made])
+        self.made = [replace(case, terms=terms) for case in made]
+        today = self.made[0]
+        self.traces = {kind: reading.trace(today.fleet, [kind]) for kind in spec.kinds}
+        noted = ((*fleets.notes(case.fleet), *inputs.missing_gpus(case.trace, case.fleet)) for case in made)
+        self.notes = list(dict.fromkeys([*today.trace.notes, *(note for notes in noted for note in notes)]))
+        console.note(self.notes)
+        if goal:
+            goals.check(goal, today.trace)
+        self.proposed = quota_proposals.proposed(today.trace, machine_terms.models(today.fleet).total())
+        if spec.propose_quotas:
+            self.made.append(
+                replace(today, name=quota_proposals.NAME, queue=replace(today.queue, quotas=self.proposed))
+            )
+        self.draws: int = reading.given["draws"] if demands.block_s(today.trace) else 0
+        self.calibration: calibrations.Calibration | None = None
+        self.question = plan_pages.Question(today, goal, "", None, self.draws)
+
+    def answer(self, running: Running) -> tuple[list[str], sheet.Sheet, dict[str, Any]]:
+        """Return the sentences, the table, and everything for programs."""
+        self._prepare()
+        sentences = self._calibrate(running)
+        today, spec, goal = self.made[0], self.spec, self.goal
+        shop = mixes.Shop(today, self.traces)
+        found = self._mix(shop, goal, running) if goal and (len(spec.kinds) > 1 or spec.max_power_kw) else None
+        searched = [self._machines(shop, goal, running)] if goal and spec.kinds and not found else []
+        searched += [self._month(goal, running)] if goal and spec.growth_percent else []
+        lost = any(case.broken.any or case.queue.preempt for case in self.made)
+        extras = tables.Extras(goal, lost, bool(today.terms.power_kw))
+        rows = tables.rows(today.trace, today.terms.usual_price, extras)
+        values = _values(Measuring(self.made, today.terms.usual_price, {}, extras), self.draws, running)
+        by_name = {case.name: own for case, own in zip(self.made, values, strict=True)}
+        if goal and found:
+            searched.insert(0, plan_answers.of_mix(shop, goal, found, by_name[shop.case(found.best or {}).name]))
+        said = plan_answers.of_cases(self.made, rows, values)
+        if goal and not searched:
+            said.insert(0, plan_answers.of_goal(goal, by_name))
+        sentences += [*searched, *said[bool(searched) :]]
+        if spec.propose_quotas:
+            shares = units.listing([f"{quota.tenant} {quota.nominal}" for quota in self.proposed], 10)
+            sentences.append(
+                f"The proposed quotas guarantee GPUs by recorded use ({shares}), and allow borrowing the rest."
+            )
+        assumptions = plan_answers.assumptions(self.made, spec)
+        grounds = (
+            page.Section("Calibration", (self.calibration.table(),) if self.calibration else ()),
+            page.Section("Assumptions", tuple(map(page.Paragraph, (*assumptions, *self.notes)))),
+        )
+        self.question = replace(self.question, case=today, grounds=grounds)
+        calibration = self.calibration.as_json() if self.calibration else None
+        result = {"calibration": calibration, "assumptions": assumptions, "notes": self.notes}
+        result |= {"purchase": found.best} if found else {}
+        table = tables.table(rows, [case.name for case in self.made], values)
+        return sentences, table, _as_json(sentences, self.made, values) | result
+
+    def _prepare(self) -> None:
+        shop = mixes.Shop(self.made[0], self.traces)
+        bought = (replace(shop.case({kind: purchases.unit(kind)}), name=f"more {kind}") for kind in self.traces)
+        self.preparation.prepare([*self.made, *bought])
+
+    def _calibrate(self, running: Running) -> list[str]:
+        """Compare with the recorded starts. The cases that name no queue rule get the one that fits best."""
+        if self.made[0].trace.recorded_wait_s is None:
+            return []
+        spec, today = self.spec, self.made[0]
+        if spec.add:  # these machines were not there
+            today = replace(self.reading, spec=spec.model_copy(update={"add": {}})).case(
+                "today", plan_documents.Settings()
+            )
+        with replay.progress("calibration", "rules") as step:
+            self.calibration = calibrations.calibrate(today, running[1], step)
+        if self.calibration is None:
+            return []
+        said, best = self.calibration.sentences(), self.calibration.best.rule
+        if spec.queue is None and best != today.queue.mode:
+            named = {case.name for case in spec.cases if case.queue}
+            self.made = [
+                case if case.name in named else replace(case, queue=replace(case.queue, mode=best))
+                for case in self.made
+            ]
+            self._prepare()
+        elif self.calibration.trusted and any(
+            fit.rule == spec.queue and not fit.agrees for fit in self.calibration.fits
+        ):
+            said.append(f"This plan uses {spec.queue} as asked, so today's column does not show the recorded waits.")
+        return said
+
+    def _add(self, case: cases.Case) -> None:
+        if all(case.name != other.name for other in self.made):
+            self.made.append(case)
+
+    def _machines(self, shop: mixes.Shop, goal: goals.Goal, running: Running) -> str:
+        """Find how many machines of one kind reach the goal."""
+        [kind] = self.traces
+        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, today=shop.today)
+        with replay.progress("machines", "demands") as step:
+            answer = searches.search(growing, self.draws, *running, step)
+        self._add(shop.case({kind: answer.recorded or 0}))
+        self.question = replace(self.question, grow=kind, answer=answer.recorded, growing=growing)
+        racks = f" (racks of {unit})" if (unit := purchases.unit(kind)) > 1 else ""
+        return f"{goal.words}: {answer.machines(kind + racks)}"
+
+    def _mix(self, shop: mixes.Shop, goal: goals.Goal, running: Running) -> mixes.Cheapest:
+        """Find the cheapest mix; it and the purchases of one model become cases."""
+        with replay.progress("purchases", "replays") as step:
+            found = mixes.Search(shop, goal, self.spec.max_power_kw, running[1], step).run()
+        for bought in (found.best or {}, *({kind: count or 0} for kind, count in found.alone.items())):
+            self._add(shop.case(bought))
+        kind = next(iter(found.best or self.traces))
+        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, today=shop.today)
+        self.question = replace(self.question, grow=kind, answer=found.alone[kind], growing=growing)
+        return found
+
+    def _month(self, goal: goals.Goal, running: Running) -> str:
+        """Find the month in which growing demand misses the goal."""
+        lasting = searches.Lasting(self.made[0], goal, self.spec.growth_percent / 100)
+        with replay.progress("growth", "demands") as step:
+            answer = searches.search(lasting, self.draws, *running, step)
+        self.question = replace(self.question, lasting=lasting, month=answer.recorded)
+        return f"{goal.words}, at {self.spec.growth_percent:g} % a month: {_when(lasting, answer)}"
 
 
-def _month(answer: searches.Answer) -> str:
-    """Say when a goal is missed: for the demand as recorded, and for those redrawn."""
+def _when(lasting: searches.Lasting, answer: searches.Answer) -> str:
+    """Say in which month after the end of the trace a goal is missed: for the demand as recorded, and for those redrawn."""
+    trace, last = lasting.case.trace, lasting.last_month
     if answer.recorded is None:
-        until = "holds for ten years"
+        when = f"holds for the {units.counted(last, 'month')} that were tried"
     elif not answer.recorded:
-        until = "is missed already"
+        when = "is missed already"
     else:
-        today = datetime.datetime.now(datetime.UTC)
-        month = today + datetime.timedelta(days=DAYS_A_MONTH * answer.recorded)
-        until = f"holds until {month:%B %Y} ({units.counted(answer.recorded, 'month')})"
+        date = demands.date(trace, float(trace.submit_s[-1]) + answer.recorded * DAYS_A_MONTH * demands.DAY_S)
+        when = f"is missed in month {answer.recorded} after the trace" + (f" ({date:%B %Y})" if date else "")
     if not answer.drawn:
-        return until
-    span = answer.span(f"more than {searches.MOST_MONTHS}")
-    return f"{until} for the demand as recorded; for {len(answer.drawn)} redrawn demands it holds {span} months"
+        return when
+    drawn = f"for {len(answer.drawn)} redrawn demands it"
+    if np.isinf(answer.drawn[0]):
+        return f"{when} for the demand as recorded; {drawn} holds for {units.counted(last, 'month')}"
+    return f"{when} for the demand as recorded; {drawn} is missed in month {answer.span(f'after {last}')}"
 
 
-def _window(outage: plan_documents.Outage, fleet: fabrics.Fabric) -> faults.Maintenance:
+def _window(outage: plan_documents.Outage, fleet: fabrics.Fabric, trace: jobs.Trace) -> faults.Maintenance:
     """Return an outage; a domain that the fleet does not have is refused with those that it has."""
     if outage.domain not in fleet.graph:
         domains = [domain for domain in fleet.graph if fleet.level(domain) != fabrics.NODE_LEVEL]
@@ -291,7 +432,8 @@ def _window(outage: plan_documents.Outage, fleet: fabrics.Fabric) -> faults.Main
         raise plan_documents.PlanError(
             "no time", field="outage", value=f"{outage.start}+{outage.duration}", remedy=remedy
         )
-    return faults.Maintenance(outage.domain, start, duration)
+    first = float(trace.submit_s[0])
+    return faults.Maintenance(outage.domain, start + (first if first > demands.DATED_S else 0.0), duration)
 
 
 def _spec(trace: str, given: dict[str, Any]) -> plan_documents.PlanSpec:
@@ -306,17 +448,37 @@ def _spec(trace: str, given: dict[str, Any]) -> plan_documents.PlanSpec:
         "policy": given["names"],
         "faults": given["broken"],
     }
-    base = {field: values[0] for field, values in options.items() if values}
+    base = {key: values[0] for key, values in options.items() if values}
     columns = [
-        (WORDS[field].format(value) if field in WORDS else Path(str(value)).stem, {field: value})
-        for field, values in options.items()
+        (WORDS[key].format(value) if key in WORDS else Path(str(value)).stem, {key: value})
+        for key, values in options.items()
         for value in values[1:]
     ]
     columns += [(words, {"add": purchases.parse(words)}) for words in given["add"]]
     columns += [(f"without {words.partition('@')[0]}", {"outages": (_outage(words),)}) for words in given["outages"]]
-    goal = {"goal": given["goal"], "grow": given["grow"], "growth_percent": given["growth"], "price": given["price"]}
+    goal = {"goal": given["goal"], "grow": ",".join(given["grow"]), "growth_percent": given["growth"], **_terms(given)}
     listed = tuple(plan_documents.Case(name=name[:40], **change) for name, change in columns)
-    return plan_documents.PlanSpec(trace=trace, cases=listed, preempt=given["preempt"], **goal, **base)
+    flags = {name: given[name] for name in ("preempt", "propose_quotas")}
+    return plan_documents.PlanSpec(trace=trace, cases=listed, **flags, **goal, **base)
+
+
+def _terms(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a plan for the flags about speed, price and power."""
+    machines: dict[str, dict[str, float]] = collections.defaultdict(dict)
+    for flag, name in (("speed", "speed"), ("price", "price"), ("power", "power_kw")):
+        for words in given[flag]:
+            match = TERM.fullmatch(words)
+            if match is None or not (match["machine"] or flag == "price"):
+                console.refuse(f"--{flag} {words}: not a machine and a number; write --{flag} hgx-h100=2.5")
+            machines[match["machine"] or ""][name] = float(match["number"])
+    price = machines.pop("", {}).get("price", 0.0)
+    terms = {machine: plan_documents.MachineTerms(**own) for machine, own in machines.items()}
+    return {
+        "price": price,
+        "machines": terms,
+        "energy_price": given["energy_price"],
+        "max_power_kw": given["max_power"],
+    }
 
 
 def _outage(words: str) -> plan_documents.Outage:

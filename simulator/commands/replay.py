@@ -10,7 +10,7 @@ import click
 from rich.progress import BarColumn, Progress, TextColumn
 
 from simulator import pieces, scenario, whole_files
-from simulator.commands import audit, console, inputs
+from simulator.commands import audit, console, inputs, slow_paths
 from simulator.report import provenance, results, sheet, story, units
 from simulator.report.sheets import run_sheets
 
@@ -60,6 +60,7 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
         with contextlib.ExitStack() as inner:
             log = inner.enter_context(decisions(folder / "decisions.jsonl")) if folder and not fast else None
             stopped = inner.enter_context(scenario.interruptible())
+            inner.enter_context(slow_paths.announcing_compilation())
             step = inner.enter_context(progress(name))
             run = scenario.run_compiled(made, step, stopped) if fast else scenario.run(made, log, step, stopped)
         if folder:

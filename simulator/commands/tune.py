@@ -1,5 +1,6 @@
 """``muster-sim tune``: the queue rule, patience and policy weights that suit a trace."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -8,9 +9,9 @@ import yaml
 
 from scheduler.service import config
 from simulator import scenario, whole_files, workers
-from simulator.commands import console, inputs, plan, replay
+from simulator.commands import console, inputs, plan, replay, slow_paths
 from simulator.fleet import fleets
-from simulator.planning import goals, plan_documents, tunings
+from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
 from simulator.report import sheet, units
 
 
@@ -29,7 +30,7 @@ from simulator.report import sheet, units
 )
 @click.option(
     "--queue",
-    type=inputs.QUEUES,
+    type=inputs.LIVE_QUEUES,
     default=inputs.LIVE["queue"].default,
     show_default=True,
     help="Today's.",
@@ -50,7 +51,7 @@ from simulator.report import sheet, units
 @click.option("--preempt", is_flag=True, help="Higher priorities evict lower ones; tenants reclaim what others borrow.")
 @click.option("--quota", help="Quotas document.")
 @click.option(
-    "--out", type=click.Path(path_type=Path, file_okay=False), help="Folder for policy.yaml and settings.yaml."
+    "--out", type=click.Path(path_type=Path, file_okay=False), help="Folder for the chart's values and the settings."
 )
 @plan.runtime_options("collectives")
 @console.workers_option
@@ -65,7 +66,7 @@ def command(
 
     \b
     muster-sim tune jobs.csv --fleet fleet.yaml --out tuned
-    muster-scheduler run --config tuned/settings.yaml
+    helm upgrade muster deploy/chart --namespace muster-system --reuse-values -f tuned/values.yaml
     """
     measure = goals.measure(words)
     spec = plan_documents.PlanSpec(
@@ -76,42 +77,67 @@ def command(
     live = config.Config(queue=given["queue"], patience_s=given["patience"])
     case = tunings.as_live(case, live.patience, given["least_bandwidth"])
     goals.check(goals.Goal(measure, 0.0, words), case.trace)
-    with scenario.interruptible() as stopped, replay.progress("tune", "replays") as step:
-        verdict = tunings.tuned(case, measure, (workers, stopped), step)
+    with scenario.interruptible() as stopped, slow_paths.announcing_compilation():
+        _prepare(case, workers)
+        with replay.progress("tune", "replays") as step:
+            verdict = tunings.tuned(case, measure, (workers, stopped), step)
+    assumptions = plan_answers.of_replays(case)
     if verdict is None:
         raise click.Abort
     if out and verdict.is_worth_it:
         write(out, verdict.best)
     if as_json:
-        console.put_json(_as_json(verdict, measure))
+        console.put_json(_as_json(verdict, measure) | {"assumptions": assumptions})
         return
     click.echo(verdict.sentence(measure))
+    console.assumptions(assumptions)
     console.show([_table(verdict, measure)])
     if out:
-        click.echo(f"{out / 'settings.yaml'}" if verdict.is_worth_it else "nothing was written", err=True)
+        click.echo(f"{out / 'values.yaml'}" if verdict.is_worth_it else "nothing was written", err=True)
+
+
+def _prepare(case: cases.Case, processes: workers.Processes) -> None:
+    """Say which queue rules need the engine, and compile the others."""
+    searched = replace(case, trace=tunings.split(case.trace)[0].trace)
+    base = tunings.Setting(case.queue, case.policy)
+    queues = {setting.queue.mode: setting.queue for setting in (*tunings.queues(base), base)}
+    made = [replace(searched, name=f"queue {mode}", queue=queue) for mode, queue in queues.items()]
+    plain = [replace(each, queue=replace(each.queue, patience_s=0.0, least_bandwidth=0)) for each in made]
+    slow_paths.Preparation(processes, replays=1).prepare([*made, *plain])
 
 
 def write(folder: Path, best: tunings.Setting) -> None:
-    """Write the policy and the settings that name it."""
-    folder.mkdir(parents=True, exist_ok=True)
-    document = best.policy.model_dump(by_alias=True, mode="json")
-    whole_files.write_text(folder / "policy.yaml", yaml.safe_dump(document, sort_keys=False))
-    whole_files.write_text(folder / "settings.yaml", yaml.safe_dump(settings(best, folder), sort_keys=False))
+    """Write values for the chart; and for a scheduler without it, the policy and the settings that name it."""
+    documents = {"values": values(best), "policy": _policy(best), "settings": settings(best, Path())}
+    for name, document in documents.items():
+        whole_files.write_text(folder / f"{name}.yaml", yaml.safe_dump(document, sort_keys=False))
 
 
 def settings(best: tunings.Setting, folder: Path) -> dict[str, Any]:
-    """Return the settings of the live scheduler, by their names there."""
-    queue = best.queue
-    own = {"queue": queue.mode, "patience_s": queue.patience_s, "least_bandwidth": queue.least_bandwidth}
-    return {"policy": str(folder / "policy.yaml"), **own}
+    """Return the settings of the live scheduler, by their names there; `folder` has the policy, seen from their file."""
+    return {"policy": str(folder / "policy.yaml"), **_queue(best)}
+
+
+def values(best: tunings.Setting) -> dict[str, Any]:
+    """Return the values for ``helm upgrade -f``."""
+    flags = {name.replace("_", "-"): value for name, value in _queue(best).items()}
+    return {"scheduler": {"settings": flags, "documents": {"policy": _policy(best)}}}
+
+
+def _queue(best: tunings.Setting) -> dict[str, Any]:
+    return {"queue": best.queue.mode, "patience_s": best.patience_s, "least_bandwidth": best.queue.least_bandwidth}
+
+
+def _policy(best: tunings.Setting) -> dict[str, Any]:
+    return best.policy.model_dump(by_alias=True, mode="json")
 
 
 def _table(verdict: tunings.Verdict, measure: goals.Measure) -> sheet.Sheet:
     rows = [
-        (name, *(units.duration(value) for value in values))
-        for name, *values in (
-            ("weeks or days of the search", *verdict.searched),
-            ("held-out weeks or days", *verdict.held_out),
+        (name, *map(units.duration, seconds))
+        for name, seconds in (
+            ("weeks or days of the search", verdict.searched),
+            ("held-out weeks or days", verdict.held_out),
         )
     ]
     return sheet.sheet(f"{measure}".capitalize(), "<jobs of the|today|best setting", rows)
@@ -129,5 +155,6 @@ def _as_json(verdict: tunings.Verdict, measure: goals.Measure) -> dict[str, Any]
         "difference": {"mean": gap.mean, "low": gap.low, "high": gap.high, "n": gap.n},
         "settings_tried": verdict.tries,
         "settings": settings(verdict.best, Path()),
-        "policy": verdict.best.policy.model_dump(by_alias=True, mode="json"),
+        "values": values(verdict.best),
+        "policy": _policy(verdict.best),
     }

@@ -10,7 +10,7 @@ from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
 from simulator import compiled, faults, outcomes, pieces, replay, scenario
 from simulator.collectives import runtimes
-from simulator.planning import demands, goals
+from simulator.planning import demands, goals, machine_terms
 from simulator.report import figures
 from simulator.trace import jobs
 
@@ -35,6 +35,8 @@ class Case:
         As recorded, with pods that the machines of the fleet can hold.
     load : float
         So many times as many jobs.
+    terms : Terms
+        Speeds, prices and power of the machine models.
     """
 
     name: str
@@ -45,6 +47,7 @@ class Case:
     broken: faults.Faults = faults.Faults()
     runtime: runtimes.RuntimeModel = runtimes.RecordedRuntimes()
     load: float = 1.0
+    terms: machine_terms.Terms = machine_terms.Terms()
 
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else weeks drawn anew."""
@@ -63,6 +66,12 @@ class Result:
         First start and end; NaN where there is none.
     in_use : float, optional
         Utilisation, where jobs may stop between their start and their end, and machines fail.
+    lost_s : ndarray of float64, optional
+        Of `run_s`, what was undone or spent on restarting.
+    useful : float, optional
+        GPU time that was not lost over the GPU time that was paid for, where that is not the utilisation.
+    gpu_price, power_kw : float
+        The mean cost of a GPU for an hour, 0 without prices; the power of the fleet.
     """
 
     trace: jobs.Trace
@@ -73,6 +82,10 @@ class Result:
     end_s: jobs.Floats
     fleet_gpus: int
     in_use: float | None = None
+    lost_s: jobs.Floats | None = None
+    useful: float | None = None
+    gpu_price: float = 0.0
+    power_kw: float = 0.0
 
     def value(self, measure: goals.Measure) -> float:
         """Return a measure."""
@@ -92,6 +105,10 @@ class Result:
         hours: jobs.Floats = self.trace.gpus() * self.run_s / HOUR_S
         return hours
 
+    def lost_gpu_hours(self) -> jobs.Floats:
+        """Return the GPU-hours of each job that were thrown away."""
+        return np.zeros(len(self.trace)) if self.lost_s is None else self.trace.gpus() * self.lost_s / HOUR_S
+
     def never(self) -> int:
         """Return how many jobs never started."""
         return int(np.isinf(self.wait_s).sum())
@@ -99,54 +116,84 @@ class Result:
 
 @dataclass(slots=True, eq=False)
 class Ready:
-    """A case whose policy is compiled for its fleet, so that it can be replayed often: `replays` times, about."""
+    """A case whose policy is compiled for its fleet, so that it can be replayed often: `replays` times, about.
+
+    `refusal` says why it needs the engine; "" if it does not, or is too small for that to matter.
+    """
 
     case: Case
     replays: int = 1
     scored: scorings.Scoring = field(init=False)
     fast: bool = field(init=False)
+    refusal: str = field(init=False)
 
     def __post_init__(self) -> None:
         case = self.case
         self.scored = self.as_scenario().scored()
-        refusal = len(case.trace) * self.replays < FAST_JOBS or compiled.refusal(
-            case.trace, self.scored, case.queue, case.broken, case.runtime
-        )
-        self.fast = not refusal
+        is_small = len(case.trace) * self.replays < FAST_JOBS
+        self.refusal = "" if is_small else compiled.refusal(case.trace, self.scored, case.queue, case.broken)
+        self.fast = not (is_small or self.refusal)
+
+    def compile(self) -> None:
+        """Load or compile the code of the case's queue rule, by replaying one event."""
+        compiled.Compiled(self.case.trace.head(1), self.scored, self.case.queue).advance(1)
 
     def as_scenario(self) -> scenario.Scenario:
         """Return the case as a scenario, with the demand as recorded."""
         case = self.case
         expected = scenario.target_of(case.trace)
         return scenario.Scenario(
-            case.demand(0), case.fleet, case.policy, expected, case.queue, case.broken, case.runtime
+            case.demand(0),
+            case.fleet,
+            case.policy,
+            expected,
+            case.queue,
+            case.broken,
+            case.runtime,
+            speeds=case.terms.speeds,
         )
 
     def run(self, seed: int, stopped: Stopped = lambda: False) -> Result | None:
         """Replay the demand of a seed; None if it was stopped."""
         case, trace = self.case, self.case.demand(seed)
         if self.fast:
-            running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime)
+            running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
             if pieces.drive(running, compiled.CHUNK, stopped=stopped):
                 return None
             own = running.jobs
             run_s = np.nan_to_num(own.end - own.start)
             return self._result(trace, own.start - trace.submit_s, run_s, own.start, own.end)
         times = runtimes.on_fleet(case.runtime, self.scored.topology)
-        made = replay.Replay(trace, self.scored, case.queue, times, case.broken, seed).run(stopped=stopped)
+        engine = replay.Replay(trace, self.scored, case.queue, times, case.broken, seed, speeds=case.terms.speeds)
+        made = engine.run(stopped=stopped)
         if made.partial:
             return None
         rows = made.jobs
         waited = np.where((rows.starts > 0) & (rows.state != outcomes.State.REJECTED), rows.wait_s, np.nan)
         result = self._result(trace, waited, rows.run_s, rows.start_s, rows.end_s)
-        return replace(result, in_use=figures.utilisation(made))
+        return replace(result, in_use=figures.utilisation(made), lost_s=rows.lost_s, useful=_useful(made))
 
     def _result(
         self, trace: jobs.Trace, wait_s: jobs.Floats, run_s: jobs.Floats, start_s: jobs.Floats, end_s: jobs.Floats
     ) -> Result:
         wait = np.where(np.isnan(wait_s), np.inf, wait_s)
         done = np.where(np.isnan(end_s), np.inf, end_s - trace.submit_s)
-        return Result(trace, wait, done, run_s, start_s, end_s, self.scored.topology.total_gpus)
+        fleet, terms = self.scored.topology, self.case.terms
+        price, power_kw = terms.hourly(fleet.nodes) / max(1, fleet.total_gpus), terms.power(fleet.nodes)
+        return Result(trace, wait, done, run_s, start_s, end_s, fleet.total_gpus, gpu_price=price, power_kw=power_kw)
+
+
+def _useful(outcome: outcomes.Outcome) -> float:
+    """Return GPU time that was not lost over what was paid for.
+
+    The whole fleet is paid for while jobs arrive, in service or not: else an outage would make GPU-hours cheaper. Where all
+    jobs arrive at once there is no such period, and the time in service until the last end counts.
+    """
+    time = outcome.gpu_time
+    assert time is not None
+    first, last = outcomes.arrivals(outcome.trace)
+    paid = time.in_service_s(first, outcome.end_s) if np.isinf(last) else outcome.topology.total_gpus * (last - first)
+    return (time.in_use_s - time.lost_s) / paid if paid else 0.0
 
 
 def sizes(trace: jobs.Trace) -> Sequence[tuple[int, int]]:

@@ -1,5 +1,6 @@
 """Demand as it might have been: weeks of a trace drawn anew, and more or fewer jobs at the same hours."""
 
+import datetime
 import hashlib
 from dataclasses import replace
 
@@ -15,6 +16,16 @@ LEAST_BLOCKS = 2
 
 JITTER_S = 1800.0
 """Added jobs come so much earlier or later than those that they are like."""
+
+
+DATED_S = 1e8
+"""Later times count from 1970."""
+
+
+def date(trace: jobs.Trace, time_s: float) -> datetime.datetime | None:
+    """Return the date of a time of a trace; None if the trace has no dates."""
+    is_dated = trace.began_s + float(trace.submit_s[0]) > DATED_S
+    return datetime.datetime.fromtimestamp(trace.began_s + time_s, datetime.UTC) if is_dated else None
 
 
 def block_s(trace: jobs.Trace) -> float:

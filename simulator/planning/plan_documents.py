@@ -9,6 +9,7 @@ import pydantic
 from scheduler.common import bad_input, document
 
 Load = Annotated[float, pydantic.Field(gt=0, lt=100, allow_inf_nan=False)]
+Positive = Annotated[float, pydantic.Field(gt=0, le=1e6, allow_inf_nan=False)]
 Machines = dict[str, Annotated[int, pydantic.Field(ge=1, le=100_000)]]
 
 
@@ -48,7 +49,7 @@ class Settings(_Frozen):
     load: Load | None = None
     quota: str | None = None
     preempt: bool | None = None
-    queue: Literal["fifo", "skip", "easy", "quick"] | None = None
+    queue: Literal["fifo", "skip", "easy", "quick", "backfill"] | None = None
     least_bandwidth: Annotated[int, pydantic.Field(ge=0, le=100)] | None = None
     patience_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = None
     policy: str | None = None
@@ -62,23 +63,59 @@ class Case(Settings):
     name: Annotated[str, pydantic.Field(min_length=1, max_length=40)]
 
 
+class MachineTerms(_Frozen):
+    """What the user knows of a machine model.
+
+    Attributes
+    ----------
+    speed : float
+        Of one GPU, in any unit that all models share.
+    price : float
+        Of one GPU for an hour.
+    power_kw : float
+        Of the whole machine.
+    """
+
+    speed: Positive | None = None
+    price: Positive | None = None
+    power_kw: Positive | None = None
+
+
 class PlanSpec(Settings):
     """The first column, and the other ones.
 
     Attributes
     ----------
-    grow : str
-        Machine of which as many are added as the goal needs.
+    grow : str or tuple of str
+        Machine of which as many are added as the goal needs; of several, the cheapest mix.
     growth_percent : float
         More jobs every month.
+    price : float
+        Of a GPU for an hour, where `machines` has none.
+    energy_price : float
+        Of a kWh.
+    max_power_kw : float
+        Of the machines that `grow` adds; 0 for no limit.
+    propose_quotas : bool
+        Add a case with quotas in proportion to the tenants' use.
     """
 
     trace: str
     cases: tuple[Case, ...] = ()
     goal: str = ""
-    grow: str = ""
+    grow: str | tuple[str, ...] = ""
     growth_percent: Annotated[float, pydantic.Field(ge=0, le=100)] = 0.0
     price: Annotated[float, pydantic.Field(ge=0, le=1e6)] = 0.0
+    machines: dict[str, MachineTerms] = {}
+    energy_price: Annotated[float, pydantic.Field(ge=0, le=1e6)] = 0.0
+    max_power_kw: Annotated[float, pydantic.Field(ge=0, le=1e9)] = 0.0
+    propose_quotas: bool = False
+
+    @property
+    def kinds(self) -> tuple[str, ...]:
+        """Return the machines that may be bought."""
+        named = self.grow.split(",") if isinstance(self.grow, str) else self.grow
+        return tuple(dict.fromkeys(kind.strip() for kind in named if kind.strip()))
 
 
 class Plan(_Frozen):

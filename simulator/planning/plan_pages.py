@@ -1,4 +1,4 @@
-"""The report of a plan: the answer in a sentence, the table, then waits by fleet size, GPU-hours over time and the map."""
+"""The report of a plan: answers, calibration and assumptions, the table, then waits, GPU-hours over time and the map."""
 
 import math
 from collections import Counter
@@ -43,8 +43,17 @@ class Sweep:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
+class Months:
+    """A measure while demand grows by a share every month; `values` are by month, then by draw as in `Sweep`."""
+
+    monthly: float
+    months: list[int]
+    values: list[list[float]]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
 class Plan:
-    """All that a page shows."""
+    """All that a page shows; `grounds` are the sections on which its answers rest."""
 
     case: cases.Case
     answers: Sequence[str]
@@ -54,6 +63,8 @@ class Plan:
     goal: goals.Goal | None = None
     sweep: Sweep | None = None
     run: scenario.Run | None = field(default=None)
+    months: Months | None = None
+    grounds: tuple[page.Section, ...] = ()
 
 
 def write(made: Plan) -> str:
@@ -62,41 +73,55 @@ def write(made: Plan) -> str:
     drawings = [hours(made)]
     if made.sweep is not None:
         drawings.insert(0, waits(made.sweep, made.goal, str(made.call)))
+    if made.months is not None:
+        drawings.insert(0, by_month(made.months, made.goal, str(made.call)))
     blocks: list[page.Block] = [*drawings]
     if made.run is not None:
         blocks.append(_map(made.run, str(made.call)))
     else:
         blocks.append(page.Paragraph(f"A map of more than {MAP_JOBS} jobs is drawn by muster-sim replay."))
     fleet = f"{units.count(sum(1 for _ in made.case.fleet.nodes()))} nodes, {units.count(made.result.fleet_gpus)} GPUs"
-    sections = [page.Section("Plan", (made.table,)), page.Section("Figures", tuple(blocks))]
+    sections = [*made.grounds, page.Section("Plan", (made.table,)), page.Section("Figures", tuple(blocks))]
     subtitle = f"{units.count(len(trace))} jobs on {fleet}"
     return page.write(f"Plan for {trace.name}", subtitle, [], sections, made.answers)
 
 
 def waits(sweep: Sweep, goal: goals.Goal | None, command: str) -> page.Drawing:
     """Draw a time against the size of the fleet, with four fifths of the redrawn demands around it."""
-    recorded = [own[0] for own in sweep.values]
-    finite = [value for own in sweep.values for value in own if math.isfinite(value)]
+    axis = f"GPUs of the fleet (more {sweep.kind})", sweep.gpus
+    return replace(_curve("the size of the fleet", axis, sweep.values, goal), command=command)
+
+
+def by_month(grown: Months, goal: goals.Goal | None, command: str) -> page.Drawing:
+    """Draw the measure of a goal against the months of growing demand."""
+    axis = f"months after the trace, at {100 * grown.monthly:g} % more jobs a month", grown.months
+    return replace(_curve("month", axis, grown.values, goal), command=command)
+
+
+def _curve(by: str, axis: tuple[str, list[int]], values: list[list[float]], goal: goals.Goal | None) -> page.Drawing:
+    """Draw a measure for the demand as recorded, with four fifths of the redrawn demands around it."""
+    finite = [value for own in values for value in own if math.isfinite(value)]
     limit = goal.limit if goal is not None else None
     unit = units.time_unit(max([*finite, limit or 0.0]))
+    size, name = (0.01, "%") if goal is not None and goal.measure.kind == "utilisation" else (unit.seconds, unit.name)
 
     def scaled(value: float) -> float:
-        return value / unit.seconds if math.isfinite(value) else math.nan
+        return value / size if math.isfinite(value) else math.nan
 
-    ends = [np.percentile(own[1:], (10, 90), method="nearest") for own in sweep.values if len(own) > 3]
+    ends = [np.percentile(own[1:], (10, 90), method="nearest") for own in values if len(own) > 3]
     drawn = plots.Band(
-        sweep.gpus,
-        [scaled(value) for value in recorded],
+        axis[1],
+        [scaled(own[0]) for own in values],
         [scaled(float(low)) for low, _ in ends],
         [scaled(float(high)) for _, high in ends],
     )
     measure = str(goal.measure) if goal is not None else "wait p90"
-    labels = (f"GPUs of the fleet (more {sweep.kind})", f"{measure} ({unit.name})")
-    svg = plots.band("waits-by-size", drawn, labels, None if limit is None else scaled(limit))
+    labels = axis[0], f"{measure} ({name})"
+    svg = plots.band(f"waits-by-{by.replace(' ', '-')}", drawn, labels, None if limit is None else scaled(limit))
     caption = "The line is the demand as recorded"
-    caption += f", the band four fifths of {len(sweep.values[0]) - 1} redrawn demands." if ends else "."
+    caption += f", the band four fifths of {len(values[0]) - 1} redrawn demands." if ends else "."
     caption += " The dashed line is the goal." if goal is not None else ""
-    return page.Drawing(f"{measure} by the size of the fleet".capitalize(), svg, caption, command=command)
+    return page.Drawing(f"{measure[0].upper()}{measure[1:]} by {by}", svg, caption)
 
 
 def hours(made: Plan) -> page.Drawing:
@@ -148,6 +173,12 @@ class Question:
         How many of them reach the goal.
     draws : int
         Redrawn demands.
+    growing, lasting : optional
+        The searches for machines and for the month, if they were made.
+    month : int or None
+        In which growing demand misses the goal.
+    grounds : tuple of Section
+        Calibration and assumptions.
     """
 
     case: cases.Case
@@ -155,6 +186,10 @@ class Question:
     grow: str
     answer: int | None
     draws: int
+    growing: searches.Growing | None = None
+    lasting: searches.Lasting | None = None
+    month: int | None = None
+    grounds: tuple[page.Section, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -180,12 +215,18 @@ def page_of(
     today = ready.run(0, running[1])
     quick = ready.fast or len(question.case.trace) * cases.OFTEN < cases.FAST_JOBS
     shown = question if quick else replace(question, draws=0)  # the engine would take a minute for each draw and size
-    swept = _swept(shown, running, progress) if question.is_about_time else None
+    by_size = question.is_about_time and (question.grow or question.lasting is None)
+    swept = _swept(shown, running, progress) if by_size else None
+    months = None
+    if question.lasting is not None:
+        points = question.lasting.months(question.month)
+        values = _measured(replace(question.lasting, ready=[]).measured, points, shown.draws, running, progress)
+        months = Months(question.lasting.monthly, points, values)
     small = len(question.case.trace) <= MAP_JOBS
     run = scenario.run(ready.as_scenario(), stopped=running[1]) if small else None
     if today is None or running[1]():
         return None
-    return write(Plan(question.case, answers, table, today, call, question.goal, swept, run))
+    return write(Plan(question.case, answers, table, today, call, question.goal, swept, run, months, question.grounds))
 
 
 def _swept(
@@ -195,13 +236,23 @@ def _swept(
 ) -> Sweep:
     """Measure fleets of several sizes; a figure that was not had in time is missing in the drawing."""
     goal = question.goal or goals.Goal(goals.Measure("wait", "p90"), 0.0, "")
-    growing = searches.Growing(question.case, goal, question.kind)
+    growing = replace(question.growing or searches.Growing(question.case, goal, question.kind), ready={})
     sizes = searches.sizes(growing, question.answer)
-    each = question.draws + 1
-    items = [(size, seed) for size in sizes for seed in range(each)]
+    values = _measured(searches.Sized(growing), sizes, question.draws, running, progress)
+    return Sweep(question.kind, [sum(len(node.gpus) for node in growing.fleet(size).nodes()) for size in sizes], values)
+
+
+def _measured(
+    work: workers.Work[tuple[int, int], float | None],
+    points: Sequence[int],
+    draws: int,
+    running: tuple[workers.Processes, workers.Stopped],
+    progress: Callable[[int, int], None],
+) -> list[list[float]]:
+    """Return a measure by point, then by draw."""
+    items = [(point, seed) for point in points for seed in range(draws + 1)]
     values: list[float] = []
-    for value in workers.answers(searches.Sized(growing), items, *running):
+    for value in workers.answers(work, items, *running):
         values.append(math.inf if value is None else value)
         progress(len(values), len(items))
-    gpus = [sum(len(node.gpus) for node in growing.fleet(size).nodes()) for size in sizes]
-    return Sweep(question.kind, gpus, [values[i * each : (i + 1) * each] for i in range(len(sizes))])
+    return [values[first : first + draws + 1] for first in range(0, len(items), draws + 1)]

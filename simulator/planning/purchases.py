@@ -1,11 +1,12 @@
 """Fleets with more machines: new ones come in racks of their own, as large as those that are there."""
 
+import functools
 from collections.abc import Mapping
 
 import networkx as nx
 import numpy as np
 
-from scheduler.model import fabrics
+from scheduler.model import fabrics, nodes
 from scheduler.model.machine_models import catalog
 from simulator.fleet import build, fleet_documents
 
@@ -27,6 +28,18 @@ def unit(kind: str) -> int:
         remedy = f"there are {', '.join(catalog.KINDS)}"
         raise fleet_documents.FleetError("no such machine", value=kind, remedy=remedy)
     return RACKS.get(kind, 1)
+
+
+@functools.cache
+def sample(kind: str) -> nodes.NodeTopology:
+    """Return a machine of a kind."""
+    unit(kind)
+    return catalog.build(kind, NEW)
+
+
+def gpus(kind: str) -> int:
+    """Return the GPUs of a machine of a kind."""
+    return len(sample(kind).gpus)
 
 
 def parse(words: str) -> dict[str, int]:

@@ -1,6 +1,7 @@
 """How many machines reach a goal, and how long growing demand keeps it: one search for each draw of demand."""
 
-from collections.abc import Sequence
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -12,7 +13,19 @@ from simulator.planning import cases, goals, purchases
 MOST_FOLD = 4
 """Machines to add are looked for up to so many times the fleet's GPUs."""
 
+LEAST_GPUS = 512
+"""For a small fleet, up to so many GPUs."""
+
 MOST_MONTHS = 120
+
+MOST_LOAD, MOST_JOBS = 99, 5_000_000
+"""Growth is followed up to so many times the recorded jobs, and up to so many jobs."""
+
+
+def most_units(fleet: fabrics.Fabric, kind: str) -> int:
+    """Return up to how many machines of a kind are tried, or racks where it is sold by the rack."""
+    gpus = max(LEAST_GPUS, MOST_FOLD * sum(len(machine.gpus) for machine in fleet.nodes()))
+    return math.ceil(gpus / (purchases.gpus(kind) * purchases.unit(kind)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,19 +73,21 @@ class Answer:
 
 @dataclass(slots=True, eq=False)
 class Growing:
-    """Looks for the least number of machines with which a case meets a goal."""
+    """Looks for the least number of machines with which a case meets a goal.
+
+    `today` is the case without new machines, where these need smaller pods.
+    """
 
     case: cases.Case
     goal: goals.Goal
     kind: str
     near: int = 1
     ready: dict[int, cases.Ready] = field(default_factory=dict)
+    today: cases.Case | None = None
 
     def __call__(self, seed: int, stopped: workers.Stopped) -> int | None:
         """Return the machines that the demand of a seed asks for."""
-        unit = purchases.unit(self.kind)
-        gpus = sum(len(machine.gpus) for machine in self.case.fleet.nodes())
-        most = max(1, MOST_FOLD * gpus // (8 * unit))
+        unit, most = purchases.unit(self.kind), most_units(self.case.fleet, self.kind)
 
         def enough(number: int) -> bool:
             result = self.ready_with(number * unit).run(seed, stopped)
@@ -84,7 +99,8 @@ class Growing:
     def ready_with(self, machines: int) -> cases.Ready:
         """Return the case with so many more machines."""
         if machines not in self.ready:
-            self.ready[machines] = cases.Ready(replace(self.case, fleet=self.fleet(machines)), cases.OFTEN)
+            case = replace(self.case, fleet=self.fleet(machines)) if machines else self.today or self.case
+            self.ready[machines] = cases.Ready(case, cases.OFTEN)
         return self.ready[machines]
 
     def fleet(self, machines: int) -> fabrics.Fabric:
@@ -94,7 +110,7 @@ class Growing:
 
 @dataclass(slots=True, eq=False)
 class Lasting:
-    """Looks for the last month in which a case meets a goal while demand grows by a share every month."""
+    """Looks for the first month in which a case misses a goal while demand grows by a share every month."""
 
     case: cases.Case
     goal: goals.Goal
@@ -103,17 +119,34 @@ class Lasting:
     ready: list[cases.Ready] = field(default_factory=list)
 
     def __call__(self, seed: int, stopped: workers.Stopped) -> int | None:
-        """Return the first month, from 0 on, in which the goal is missed; None if it is met for ten years."""
-        if not self.ready:
-            self.ready.append(cases.Ready(self.case, cases.OFTEN))
+        """Return the first month, from 0 on, in which the goal is missed; None if it is met up to `last_month`."""
 
         def missed(month: int) -> bool:
-            grown = replace(self.case, load=self.case.load * (1 + self.monthly) ** month)
-            self.ready[0].case = grown
-            result = self.ready[0].run(seed, stopped)
-            return result is None or not self.goal.met(result.value(self.goal.measure))
+            value = self.measured((month, seed), stopped)
+            return value is None or not self.goal.met(value)
 
-        return goals.least(missed, MOST_MONTHS, self.near)
+        return goals.least(missed, self.last_month, self.near)
+
+    @property
+    def last_month(self) -> int:
+        """Return the last month that is tried."""
+        most = min(MOST_LOAD, MOST_JOBS / len(self.case.trace)) / self.case.load
+        return min(MOST_MONTHS, max(0, math.floor(math.log(most) / math.log1p(self.monthly))))
+
+    def measured(self, item: tuple[int, int], stopped: workers.Stopped) -> float | None:
+        """Return the measure in a month, for the demand of a seed."""
+        month, seed = item
+        if not self.ready:
+            self.ready.append(cases.Ready(self.case, cases.OFTEN))
+        self.ready[0].case = replace(self.case, load=self.case.load * (1 + self.monthly) ** month)
+        result = self.ready[0].run(seed, stopped)
+        return None if result is None else result.value(self.goal.measure)
+
+    def months(self, answer: int | None, points: int = 8) -> list[int]:
+        """Return months to show: up to a little after the answer, with it and the one before."""
+        last = min(self.last_month, 12 if answer is None else max(3, answer + 1 + answer // 4))
+        around = set() if answer is None else {max(0, answer - 1), answer}
+        return sorted({round(last * number / points) for number in range(points + 1)} | around)
 
 
 @dataclass(slots=True, eq=False)
@@ -138,7 +171,11 @@ def sizes(growing: Growing, answer: int | None, points: int = 6) -> list[int]:
 
 
 def search(
-    looking: Growing | Lasting, draws: int, processes: workers.Processes, stopped: workers.Stopped = workers.never
+    looking: Growing | Lasting,
+    draws: int,
+    processes: workers.Processes,
+    stopped: workers.Stopped = workers.never,
+    progress: Callable[[int, int], None] = lambda done, count: None,
 ) -> Answer:
     """Answer for the demand as recorded, then for others near that answer."""
     first = looking(0, stopped)
@@ -146,4 +183,8 @@ def search(
     if not workers.is_alone(processes, draws):
         near.ready.clear()  # cheaper to make again than to send to every process
     seeds: Sequence[int] = range(1, draws + 1)
-    return Answer((first, *workers.answers(near, seeds, processes, stopped)))
+    numbers = [first]
+    for number in workers.answers(near, seeds, processes, stopped):
+        numbers.append(number)
+        progress(len(numbers), draws + 1)
+    return Answer(tuple(numbers))

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -13,6 +13,10 @@ from simulator.trace import jobs
 MAX_TENANTS = 8
 
 NEVER, IN_USE = "jobs that never start", "utilisation while jobs arrive"
+
+LOST, MONTHLY, POWER = "GPU-hours lost", "cost of the fleet a month", "power of the fleet (kW)"
+
+UNCHANGED = "jobs wait and take as long as today"
 
 CHANGES = {
     NEVER: "{} jobs never start",
@@ -37,9 +41,38 @@ class Row:
     write: Callable[[float], str]
 
 
-def rows(trace: jobs.Trace, price: float) -> list[Row]:
+@dataclass(frozen=True, slots=True)
+class Extras:
+    """Rows that only some plans have: the measure of a goal, work that is thrown away, and power."""
+
+    goal: goals.Goal | None = None
+    lost: bool = False
+    power: bool = False
+
+
+def goal_row(goal: goals.Goal) -> str:
+    """Return the name of the row with the measure of a goal."""
+    return f"goal: {goal.measure}"
+
+
+def mean_wait(tenant: str) -> str:
+    """Return the name of the figure with a tenant's mean wait."""
+    return f"wait mean, {tenant}"
+
+
+def mean_waits(result: cases.Result) -> dict[str, float]:
+    """Return the mean wait of every tenant, also of those that are too small for a row."""
+    trace = result.trace
+    sums, counts = (np.bincount(trace.tenant, weights, len(trace.tenants)) for weights in (result.wait_s, None))
+    return dict(zip(map(mean_wait, trace.tenants), (sums / np.maximum(counts, 1)).tolist(), strict=True))
+
+
+def rows(trace: jobs.Trace, price: float, extras: Extras = Extras()) -> list[Row]:
     """Return the figures that managers ask for: waits, completion, what never starts, GPU-hours and their cost."""
     made = [_of(goals.Measure("wait", statistic), f"wait, {statistic}") for statistic in ("mean", "p50", "p90", "p99")]
+    if extras.goal:
+        row = _of(extras.goal.measure, goal_row(extras.goal))
+        made.insert(0, replace(row, write=units.percent) if extras.goal.measure.kind == "utilisation" else row)
     for low, high in cases.sizes(trace):
         made.append(Row(f"wait p90, {_size(low, high)}", _sized(low, high), _time))
     tenants = _largest(trace)
@@ -50,16 +83,29 @@ def rows(trace: jobs.Trace, price: float) -> list[Row]:
         Row(NEVER, lambda result: float(result.never()), _whole),
         Row("GPUs of the fleet", lambda result: float(result.fleet_gpus), _whole),
         Row(IN_USE, lambda result: result.utilisation(), units.percent),
-        Row("GPU-hours", lambda result: float(result.gpu_hours().sum()), _whole),
+        Row("GPU-hours", lambda result: float((result.gpu_hours() - result.lost_gpu_hours()).sum()), _whole),
     ]
+    if extras.lost:
+        made.append(Row(LOST, lambda result: float(result.lost_gpu_hours().sum()), amount))
     if len(tenants) > 1:
         made += [Row(f"GPU-hours, {tenant}", _hours_of(tenant), _whole) for tenant in tenants]
-    if price:
-        made.append(Row("cost of the fleet a month", lambda result: result.fleet_gpus * MONTH_H * price, _whole))
-        made.append(Row("cost of a GPU-hour used", lambda result: _used(result, price), _price))
-        made.append(Row("cost of a job, mean", lambda result: price * float(result.gpu_hours().mean()), _price))
-        made += [Row(f"cost, {tenant}", _hours_of(tenant, price), _whole) for tenant in tenants]
-    return made
+    if extras.power:
+        made.append(Row(POWER, lambda result: result.power_kw, amount))
+    return made + (_costs(price, tenants) if price else [])
+
+
+def _costs(price: float, tenants: Sequence[str]) -> list[Row]:
+    """Return the rows of costs; `price` is for results that have none of their own."""
+
+    def row(name: str, hours: Callable[[cases.Result], float], write: Callable[[float], str]) -> Row:
+        return Row(name, lambda result: (result.gpu_price or price) * hours(result), write)
+
+    return [
+        row(MONTHLY, lambda result: result.fleet_gpus * MONTH_H, _whole),
+        row("cost of a GPU-hour used", _paid_per_used, _price),
+        row("cost of a job, mean", lambda result: float(result.gpu_hours().mean()), _price),
+        *(row(f"cost, {tenant}", _hours_of(tenant, with_lost=True), _whole) for tenant in tenants),
+    ]
 
 
 def table(made: Sequence[Row], names: Sequence[str], values: Sequence[Sequence[Values]]) -> sheet.Sheet:
@@ -90,7 +136,7 @@ def answers(made: Sequence[Row], names: Sequence[str], values: Sequence[Sequence
     for name, of_case in zip(names[1:], values[1:], strict=True):
         changed = next((figure for figure in CHANGES if of_case[0][figure] != values[0][0][figure]), "")
         if not changed:
-            said.append(f"{name}: jobs wait and take as long as today.")
+            said.append(f"{name}: {UNCHANGED}.")
             continue
         cell = _cell(write[changed], [draw[changed] for draw in of_case])
         said.append(f"{name}: {CHANGES[changed].format(cell)}, today {today[changed]}.")
@@ -130,17 +176,17 @@ def _size(low: int, high: int) -> str:
     )
 
 
-def _hours_of(tenant: str, price: float = 1.0) -> Callable[[cases.Result], float]:
+def _hours_of(tenant: str, with_lost: bool = False) -> Callable[[cases.Result], float]:
     def value(result: cases.Result) -> float:
         rows = goals.Measure(tenant=tenant).rows(result.trace)
-        return price * float(result.gpu_hours()[rows].sum())
+        return float((result.gpu_hours() - (0.0 if with_lost else result.lost_gpu_hours()))[rows].sum())
 
     return value
 
 
-def _used(result: cases.Result, price: float) -> float:
-    used = result.utilisation()
-    return price / used if used else math.inf
+def _paid_per_used(result: cases.Result) -> float:
+    used = result.utilisation() if result.useful is None else result.useful
+    return 1 / used if used > 0 else math.inf
 
 
 def _largest(trace: jobs.Trace) -> list[str]:
@@ -153,9 +199,14 @@ def _time(seconds: float) -> str:
     return "never" if math.isinf(seconds) else units.duration(seconds)
 
 
-def _price(amount: float) -> str:
-    return "-" if math.isinf(amount) else f"{amount:.2f}"
+def _price(number: float) -> str:
+    return "-" if math.isinf(number) else f"{number:.2f}"
 
 
-def _whole(amount: float) -> str:
-    return units.count(round(amount))
+def _whole(number: float) -> str:
+    return units.count(round(number))
+
+
+def amount(number: float) -> str:
+    """Write a number with three figures, or whole if it is larger."""
+    return _whole(number) if number >= 100 else f"{number:.3g}"

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.gang import queue_config
+from scheduler.gang import deadlines, queue_config
 from scheduler.placement import scoring_policies
 from simulator import compare, workers
 from simulator.planning import cases, demands, goals
@@ -38,12 +38,17 @@ class Setting:
         """Return a text that no other setting has."""
         return f"{self.queue} {self.policy.spec.model_dump_json()}"
 
+    @property
+    def patience_s(self) -> float:
+        """Return for how long a gang may be overtaken, 0 for ever; the queue ``quick`` has a bound of its own."""
+        return deadlines.bounds_of(self.queue).longest_s if self.queue.mode == "quick" else self.queue.patience_s
+
     def changes(self, base: "Setting") -> str:
         """Write what differs from another setting, "" for nothing."""
         own, other = self.queue, base.queue
         words = [f"queue {own.mode}"] if own.mode != other.mode else []
-        if own.patience_s != other.patience_s:
-            words.append(f"patience {units.duration(own.patience_s)}")
+        if self.patience_s != base.patience_s:
+            words.append(f"patience {units.duration(self.patience_s)}" if self.patience_s else "no limit to overtaking")
         if own.least_bandwidth != other.least_bandwidth:
             words.append(f"least bandwidth {own.least_bandwidth} %")
         for kind, weights in _weights(self.policy).items():
@@ -145,10 +150,12 @@ class Search:
         """Return the best setting; `base` if nothing is better."""
         best = self._best([base, *queues(base)])
         best = self._best([best, *bandwidths(best)])
-        singles = list(weights(best, self.trying.case.trace))
-        before = self._measured([best, *singles])[0]
+        plain = _compilable(best)
+        singles = list(weights(plain, self.trying.case.trace))
+        before = self._measured([plain, *singles])[0]
         better = sorted((single for single in singles if self.values[single.key] < before), key=self._value)
-        return self._best([best, *better[:1], *_together(best, better)])
+        finalists = (*better[:1], *_together(plain, better))
+        return self._best([best, *(replace(each, queue=best.queue) for each in finalists)])
 
     def _value(self, setting: Setting) -> float:
         return self.values[setting.key]
@@ -165,6 +172,13 @@ class Search:
             self.values[setting.key] = np.inf if answer is None else answer[0]
             self.progress(len(self.values), total)
         return [self._value(setting) for setting in several]
+
+
+def _compilable(setting: Setting) -> Setting:
+    """Return the nearest setting whose queue compiled code knows: weights are tried with it, the best with the real one."""
+    if setting.queue.mode == "quick":
+        return setting
+    return replace(setting, queue=replace(setting.queue, patience_s=0.0, least_bandwidth=0))
 
 
 def queues(base: Setting) -> Iterator[Setting]:

@@ -1,0 +1,202 @@
+"""Recorded waits against replayed ones: which queue rule behaves like the cluster, and whether any does."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+
+from scheduler.gang import queue_config
+from simulator import workers
+from simulator.collectives import runtimes
+from simulator.planning import cases, machine_terms, unexplained_waits
+from simulator.report import sheet, units
+from simulator.trace import jobs, summary
+
+RULES: dict[queue_config.Mode, str] = {
+    "skip": "any job that fits may overtake, as with Kueue and kube-scheduler",
+    "fifo": "no job overtakes",
+    "backfill": "Slurm's kind of back-fill",
+    "easy": "back-fill that protects only the first job",
+    "quick": "Muster's rule, short jobs first",
+}
+"""Of rules that fit equally well the first is taken."""
+
+MOST_JOBS, MOST_JOBS_IN_THE_ENGINE = 200_000, 5_000
+"""Of a longer trace only the beginning is compared."""
+
+LATENCY_S = 60.0
+"""Real schedulers start jobs in cycles of up to a minute, which no replay has."""
+
+TOLERANCE = 0.25
+"""Share of the larger mean wait by which the two means may differ; the 90th percentiles may differ by twice that."""
+
+MOST_ERROR = 0.6
+"""Of `Fit.error`. Equal means alone prove little: one of five rules often has the right mean for the wrong reason."""
+
+MOST_NEVER = 0.01
+"""Share of the jobs, and of their GPU time, that may never start in a replay."""
+
+
+@dataclass(frozen=True, slots=True)
+class Waits:
+    """The distribution of waits, in seconds."""
+
+    mean: float
+    p50: float
+    p90: float
+    p99: float
+
+
+@dataclass(frozen=True, slots=True)
+class Fit:
+    """The replay under one rule.
+
+    Attributes
+    ----------
+    error : float
+        The differences between replayed and recorded waits, job by job, over the larger of the two sums of waits. 0 is a
+        perfect fit; 1 is as bad as a replay in which no job waits.
+    """
+
+    rule: queue_config.Mode
+    waits: Waits
+    error: float
+    agrees: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Calibration:
+    """What the recorded starts say about replays of a case.
+
+    Attributes
+    ----------
+    fits : tuple of Fit
+        The best first.
+    cause : str
+        The likely reason why the best rule disagrees; "" if it agrees.
+    """
+
+    jobs: int
+    of_jobs: int
+    recorded: Waits
+    fits: tuple[Fit, ...]
+    cause: str
+
+    @property
+    def best(self) -> Fit:
+        """Return the rule that fits best."""
+        return self.fits[0]
+
+    @property
+    def trusted(self) -> bool:
+        """Return whether a replay under the best rule behaves like the cluster."""
+        return not self.cause
+
+    def sentences(self) -> list[str]:
+        """Return recorded against replayed waits, and then the warning if they disagree."""
+        best, recorded = self.best, self.recorded
+        equal = [fit.rule for fit in self.fits[1:] if fit.error == best.error]
+        also = f"; {', '.join(equal)} fit{'s' * (len(equal) == 1)} equally well" if equal else ""
+        said = (
+            f"Recorded waits: mean {units.duration(recorded.mean)}, p90 {units.duration(recorded.p90)}."
+            f" Replayed: mean {units.duration(best.waits.mean)}, p90 {units.duration(best.waits.p90)},"
+            f" under the queue rule that fits best, {best.rule} ({RULES[best.rule]}){also}."
+        )
+        if not self.trusted:
+            return [said, f"This plan can't be trusted: the replay does not behave like the cluster. {self.cause}"]
+        if max(recorded.mean, recorded.p99) <= LATENCY_S:
+            return [f"{said} They agree, but hardly any job waited, so this says little about a busier cluster."]
+        return [f"{said} They agree."]
+
+    def table(self) -> sheet.Sheet:
+        """Return the recorded waits, and those under each rule."""
+        rows = [("recorded", self.recorded, "")]
+        rows += [(f"replayed, {fit.rule}", fit.waits, units.percent(fit.error, 0)) for fit in self.fits]
+        cells = [(name, *map(units.duration, _figures(waits).values()), error) for name, waits, error in rows]
+        note = f"{self.jobs} of {self.of_jobs} jobs. Error: the differences job by job, over the sum of the waits."
+        return sheet.sheet("Calibration", "<waits|mean|p50|p90|p99|error", cells, note)
+
+    def as_json(self) -> dict[str, Any]:
+        """Return everything for programs; waits are seconds."""
+        rules = {fit.rule: _figures(fit.waits) | {"error": fit.error, "agrees": fit.agrees} for fit in self.fits}
+        return {
+            "trusted": self.trusted,
+            "rule": self.best.rule,
+            "cause": self.cause,
+            "jobs": self.jobs,
+            "recorded": _figures(self.recorded),
+            "replayed": rules,
+        }
+
+
+def _figures(waits: Waits) -> dict[str, float]:
+    return {"mean": waits.mean, "p50": waits.p50, "p90": waits.p90, "p99": waits.p99}
+
+
+def calibrate(
+    case: cases.Case,
+    stopped: workers.Stopped = workers.never,
+    progress: Callable[[int, int], None] = lambda done, count: None,
+) -> Calibration | None:
+    """Replay a case as recorded under every rule; None if its trace has no recorded starts, or it was stopped."""
+    if case.trace.recorded_wait_s is None:
+        return None
+    plain = replace(case, load=1.0, runtime=runtimes.RecordedRuntimes(), terms=machine_terms.Terms())
+    trace = case.trace.head(MOST_JOBS if cases.Ready(plain).fast else MOST_JOBS_IN_THE_ENGINE)
+    assert trace.recorded_wait_s is not None
+    known = np.isfinite(trace.recorded_wait_s)
+    if not known.any():
+        return None
+    queues = _queues(case.queue, trace)
+    replayed: dict[queue_config.Mode, cases.Result] = {}
+    for queue in queues:
+        result = cases.Ready(replace(plain, trace=trace, queue=queue)).run(0, stopped)
+        if result is None or stopped():
+            return None
+        replayed[queue.mode] = result
+        progress(len(replayed), len(queues))
+    fits = [_fit(rule, trace.recorded_wait_s[known], result.wait_s[known]) for rule, result in replayed.items()]
+    fits.sort(key=lambda fit: (not fit.agrees, fit.error))
+    best = replayed[fits[0].rule]
+    cause = _never_started(best) or ("" if fits[0].agrees else unexplained_waits.likely_cause(best))
+    return Calibration(int(known.sum()), len(case.trace), _waits(trace.recorded_wait_s[known]), tuple(fits), cause)
+
+
+def _queues(own: queue_config.QueueConfig, trace: jobs.Trace) -> Sequence[queue_config.QueueConfig]:
+    """Return the case's own queue first, then the other rules; without declared run times back-fill is ``skip``."""
+    modes = [
+        mode for mode in RULES if mode != own.mode and (trace.expected_s.any() or mode not in ("backfill", "easy"))
+    ]
+    return [own, *(queue_config.QueueConfig(mode, own.quotas, own.preempt) for mode in modes)]
+
+
+def _waits(seconds: jobs.Floats) -> Waits:
+    mean = float(seconds.mean()) if len(seconds) else 0.0
+    return Waits(mean, *(summary.percentile(seconds, percent) for percent in (50, 90, 99)))
+
+
+def _fit(rule: queue_config.Mode, recorded: jobs.Floats, replayed: jobs.Floats) -> Fit:
+    """Compare the jobs that start in the replay."""
+    started = np.isfinite(replayed)
+    recorded, replayed = recorded[started], replayed[started]
+    was, now = _waits(recorded), _waits(replayed)
+    apart, larger = _waits(np.abs(replayed - recorded)).mean, max(was.mean, now.mean)
+    agrees = (
+        abs(now.mean - was.mean) <= LATENCY_S + TOLERANCE * larger
+        and abs(now.p90 - was.p90) <= LATENCY_S + 2 * TOLERANCE * max(was.p90, now.p90, larger)
+        and apart <= LATENCY_S + MOST_ERROR * larger
+    )
+    return Fit(rule, now, round(apart / larger, 6) if larger else 0.0, agrees)
+
+
+def _never_started(result: cases.Result) -> str:
+    """Return the cause if jobs that ran on the cluster never start in a replay; "" if they are negligible."""
+    trace, never = result.trace, np.isinf(result.wait_s)
+    work = trace.gpus() * trace.duration_s
+    if never.mean() <= MOST_NEVER and work[never].sum() <= MOST_NEVER * work.sum():
+        return ""
+    return (
+        f"Likely cause: the fleet or the quotas are not those of the cluster. {units.counted(int(never.sum()), 'job')} ran"
+        f" there and can't start here, such as {trace.names[never][0]}. muster-sim replay --keep-impossible says why."
+    )

@@ -1,0 +1,81 @@
+"""Speed, price and power of each machine model, as the user gives them; what a fleet or a purchase costs by them."""
+
+import collections
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from scheduler.model import fabrics, nodes
+from scheduler.model.machine_models import catalog
+from simulator.collectives.speeds import EQUAL, Speeds
+from simulator.planning import plan_documents
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """What is known of machine models.
+
+    Attributes
+    ----------
+    prices : mapping of str to float
+        Of a GPU for an hour.
+    usual_price : float
+        Of the models that have none; 0 if no price was given at all.
+    power_kw : mapping of str to float
+        Of a whole machine.
+    energy_price : float
+        Of a kWh.
+    """
+
+    speeds: Speeds = EQUAL
+    prices: Mapping[str, float] = field(default_factory=dict)
+    usual_price: float = 0.0
+    power_kw: Mapping[str, float] = field(default_factory=dict)
+    energy_price: float = 0.0
+
+    def power(self, machines: Iterable[nodes.NodeTopology]) -> float:
+        """Return the kW of some machines, as far as they were given."""
+        return sum(self.power_kw.get(node.machine, 0.0) for node in machines)
+
+    def hourly(self, machines: Iterable[nodes.NodeTopology]) -> float:
+        """Return what some machines cost in an hour, at their full power."""
+        return sum(
+            len(node.gpus) * self.prices.get(node.machine, self.usual_price) + self.energy_price * self.power([node])
+            for node in machines
+        )
+
+
+def models(fleet: fabrics.Fabric) -> collections.Counter[str]:
+    """Return the GPUs of each machine model that has any."""
+    counted: collections.Counter[str] = collections.Counter()
+    for node in fleet.nodes():
+        counted[node.machine] += len(node.gpus)
+    return +counted
+
+
+def of_plan(spec: plan_documents.PlanSpec, fleets: list[fabrics.Fabric]) -> Terms:
+    """Return the terms of a plan whose first fleet is today's. What was not given is as for today's most common machine.
+
+    Raises
+    ------
+    PlanError
+        A model that neither a fleet nor the catalogue has, or a price of energy or a limit of power without its figures.
+    """
+    known = dict.fromkeys([*(model for fleet in fleets for model in models(fleet)), *catalog.KINDS])
+    for model in spec.machines:
+        if model not in known:
+            remedy = f"there are {', '.join(known)}"
+            raise plan_documents.PlanError("no such machine", field="machines", value=model, remedy=remedy)
+    speeds, prices, power_kw = (
+        {model: value for model, own in spec.machines.items() if (value := getattr(own, name)) is not None}
+        for name in ("speed", "price", "power_kw")
+    )
+    common = next((model for model, _ in models(fleets[0]).most_common(1)), "")
+    usual_price = spec.price or prices.get(common) or sum(prices.values()) / max(1, len(prices))
+    if spec.energy_price and not (usual_price and power_kw):
+        remedy = "give --price and --power MACHINE=KW"
+        raise plan_documents.PlanError("needs the price and power of machines", field="energy price", remedy=remedy)
+    lacking = [kind for kind in spec.kinds if kind not in power_kw]
+    if spec.max_power_kw and (lacking or not spec.kinds):
+        remedy = f"give --power {lacking[0]}=KW" if lacking else "name them with --grow"
+        raise plan_documents.PlanError("needs the power of the machines to buy", field="max power", remedy=remedy)
+    return Terms(Speeds(speeds, speeds.get(common, 1.0)), prices, usual_price, power_kw, spec.energy_price)

@@ -1,0 +1,136 @@
+"""The cheapest mix of machine models that meets a goal for the demand as recorded."""
+
+import itertools
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+from simulator import workers
+from simulator.planning import cases, goals, purchases, searches
+from simulator.trace import jobs
+
+Purchase = dict[str, int]
+"""Machines by model."""
+
+MOST_MIXES = 64
+"""Combinations of the larger units that are tried. Where there are more, they are tried in steps of several units."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Shop:
+    """Today's case, and for each model that may be bought the trace in pods that its machines can hold."""
+
+    today: cases.Case
+    traces: Mapping[str, jobs.Trace]
+
+    def case(self, bought: Purchase) -> cases.Case:
+        """Return the case after a purchase."""
+        bought = {kind: count for kind, count in bought.items() if count}
+        if not bought:
+            return self.today
+        trace = self.traces[min(bought, key=purchases.gpus)]
+        name = ",".join(f"{kind}={count}" for kind, count in bought.items())
+        return replace(self.today, name=name, trace=trace, fleet=purchases.with_machines(self.today.fleet, bought))
+
+    def cost(self, bought: Purchase) -> float:
+        """Return what a purchase costs in an hour; without prices, its GPUs."""
+        terms = self.today.terms
+        if not terms.usual_price:
+            return sum(count * purchases.gpus(kind) for kind, count in bought.items())
+        return round(sum(count * terms.hourly([purchases.sample(kind)]) for kind, count in bought.items()), 9)
+
+    def power_kw(self, bought: Purchase) -> float:
+        """Return the power of a purchase."""
+        return round(sum(count * self.today.terms.power_kw.get(kind, 0.0) for kind, count in bought.items()), 9)
+
+
+@dataclass(frozen=True, slots=True)
+class Cheapest:
+    """The result of a search.
+
+    Attributes
+    ----------
+    best : Purchase or None
+        None if nothing that was tried meets the goal.
+    alone : mapping of str to int or None
+        The least number of each model that meets the goal without others.
+    step : int
+        Mixes were tried in steps of so many machines or racks; 1 if none was left out.
+    """
+
+    best: Purchase | None
+    alone: Mapping[str, int | None]
+    step: int = 1
+
+
+@dataclass(slots=True, eq=False)
+class Search:
+    """Tries each model alone, then only mixes that cost less than the best so far. More machines are taken to be no worse.
+
+    Parameters
+    ----------
+    max_power_kw : float
+        Of the purchase; 0 for no limit.
+    """
+
+    shop: Shop
+    goal: goals.Goal
+    max_power_kw: float = 0.0
+    stopped: workers.Stopped = workers.never
+    progress: Callable[[int, int], None] = lambda done, count: None
+    _met: dict[frozenset[tuple[str, int]], bool] = field(default_factory=dict)
+
+    def run(self) -> Cheapest:
+        """Search."""
+        kinds = list(self.shop.traces)
+        alone = {kind: self._least({}, kind, math.inf, 1) for kind in kinds}
+        found = [{kind: count} for kind, count in alone.items() if count is not None]
+        best = min(found, key=self.shop.cost, default=None)
+        # The model with the cheapest unit fills up each combination of the others.
+        filler, *others = sorted(kinds, key=lambda kind: self.shop.cost({kind: purchases.unit(kind)}))
+        most = {kind: self._most({}, kind, self._budget(best)) for kind in others}
+        step = next(
+            each for each in itertools.count(1) if math.prod(n // each + 1 for n in most.values()) <= MOST_MIXES
+        )
+        for others_bought in _combinations(most, step):
+            count = self._least(others_bought, filler, self._budget(best), None)
+            if count is not None:
+                best = {kind: (others_bought | {filler: count})[kind] for kind in kinds}
+        return Cheapest(None if best is None else {kind: count for kind, count in best.items() if count}, alone, step)
+
+    def _budget(self, best: Purchase | None) -> float:
+        return math.inf if best is None else self.shop.cost(best)
+
+    def _most(self, bought: Purchase, kind: str, budget: float) -> int:
+        """Return the most units of a model beside a purchase that cost less than a budget and have the power; -1 for none."""
+        unit, most = purchases.unit(kind), searches.most_units(self.shop.today.fleet, kind)
+
+        def is_too_much(units: int) -> bool:
+            whole = bought | {kind: units * unit}
+            return self.shop.cost(whole) >= budget or 0 < self.max_power_kw < self.shop.power_kw(whole)
+
+        first = goals.least(is_too_much, most)
+        return most if first is None else first - 1
+
+    def _least(self, bought: Purchase, kind: str, budget: float, near: int | None) -> int | None:
+        """Return the least machines of a model that meet the goal beside a purchase; begin at the most, or `near` a number."""
+        unit, most = purchases.unit(kind), self._most(bought, kind, budget)
+        if most < 0:
+            return None
+        units = goals.least(lambda units: self._meets(bought | {kind: units * unit}), most, near or most)
+        return None if units is None else units * unit
+
+    def _meets(self, bought: Purchase) -> bool:
+        key = frozenset((kind, count) for kind, count in bought.items() if count)
+        if key not in self._met:
+            ordered = {kind: bought.get(kind, 0) for kind in self.shop.traces}
+            result = None if self.stopped() else cases.Ready(self.shop.case(ordered), cases.OFTEN).run(0, self.stopped)
+            self._met[key] = result is None or self.goal.met(result.value(self.goal.measure))
+            self.progress(len(self._met), len(self._met) + 1)
+        return self._met[key]
+
+
+def _combinations(most: Mapping[str, int], step: int) -> Iterator[Purchase]:
+    """Yield purchases of up to so many units of each model, without the empty one."""
+    ranges = (range(0, (units + 1) * purchases.unit(kind), step * purchases.unit(kind)) for kind, units in most.items())
+    return (dict(zip(most, counts, strict=True)) for counts in itertools.product(*ranges) if any(counts))

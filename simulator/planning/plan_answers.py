@@ -1,0 +1,191 @@
+"""The sentences of a plan: what each case changes and for whom, and the assumptions on which the answers rest."""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+
+from simulator import faults
+from simulator.collectives import runtimes
+from simulator.planning import cases, goals, machine_terms, mixes, plan_documents, tables
+from simulator.report import units
+from simulator.trace import summary
+
+Drawn = Sequence[tables.Values]
+"""The figures of a case for each demand, the recorded one first."""
+
+NOTICED = 0.05
+"""Share by which a tenant's mean wait has to change to be named, and by more than a second."""
+
+
+def of_cases(made: Sequence[cases.Case], rows: Sequence[tables.Row], values: Sequence[Drawn]) -> list[str]:
+    """Say how today's jobs fare, and for each further case what it changes, costs and assumes."""
+    first, *others = tables.answers(rows, [case.name for case in made], values)
+    today, before = made[0], values[0][0]
+    said = [" ".join([first, *_lost(today, before)])]
+    for case, (after, *_), sentence in zip(made[1:], values[1:], others, strict=True):
+        tenants = list(_tenants(today, case, before, after))
+        if tenants and sentence == f"{case.name}: {tables.UNCHANGED}." and _moved(today, before, after):
+            sentence = f"{case.name}: the waits of all jobs together stay the same."
+        more = (*tenants, *_lost(case, after), *_cost(before, after), *_taken_as_equal([today], case))
+        said.append(" ".join([sentence, *more]))
+    return said
+
+
+def _moved(today: cases.Case, before: tables.Values, after: tables.Values) -> dict[str, tuple[float, float]]:
+    """Return the mean waits before and after of the tenants that would notice; the largest loss first."""
+    waits = {each: (before[tables.mean_wait(each)], after[tables.mean_wait(each)]) for each in today.trace.tenants}
+    moved = [tenant for tenant, pair in waits.items() if not math.isclose(*pair, rel_tol=NOTICED, abs_tol=1.0)]
+    return {tenant: waits[tenant] for tenant in sorted(moved, key=lambda each: waits[each][0] - waits[each][1])}
+
+
+def _tenants(today: cases.Case, case: cases.Case, before: tables.Values, after: tables.Values) -> Iterator[str]:
+    """Name who loses and who gains by other rules."""
+    if len(today.trace.tenants) < 2 or (case.queue, case.policy) == (today.queue, today.policy):
+        return
+    moved = _moved(today, before, after)
+    words = {
+        tenant: f"{tenant} (mean wait {units.duration(now)} instead of {units.duration(was)})"
+        if math.isfinite(was + now)
+        else f"{tenant} ({'some of its jobs never start' if now > was else 'all of its jobs start'})"
+        for tenant, (was, now) in moved.items()
+    }
+    losers = [words[tenant] for tenant, (was, now) in moved.items() if now > was]
+    winners = [words[tenant] for tenant, (was, now) in reversed(moved.items()) if now < was]
+    if losers:
+        yield f"Who loses: {units.listing(losers)}."
+    elif case.queue.quotas != today.queue.quotas:
+        yield "No tenant waits longer."
+    if winners:
+        yield f"Who gains: {units.listing(winners)}."
+
+
+def _lost(case: cases.Case, values: tables.Values) -> Iterator[str]:
+    if lost := values.get(tables.LOST):
+        yield f"{tables.amount(lost)} GPU-hours of work are thrown away: {_restarts(case.broken)}."
+
+
+def _restarts(broken: faults.Faults) -> str:
+    if broken.checkpoint_s:
+        return f"interrupted jobs restart from their last checkpoint, taken every {units.duration(broken.checkpoint_s)}"
+    return "interrupted jobs restart from their beginning (a Faults document can give them checkpoints)"
+
+
+def _cost(before: tables.Values, after: tables.Values) -> Iterator[str]:
+    changes = [
+        f"{verb} {tables.amount(abs(change))} {unit}{'more' if change > 0 else 'less'}{period}"
+        for row, verb, unit, period in ((tables.MONTHLY, "costs", "", " a month"), (tables.POWER, "draws", "kW ", ""))
+        if (change := round(after.get(row, 0.0) - before.get(row, 0.0), 6))
+    ]
+    if changes:
+        yield f"It {' and '.join(changes)}."
+
+
+def _taken_as_equal(others: Sequence[cases.Case], case: cases.Case) -> Iterator[str]:
+    """Say which facts are missing about machine models that other cases do not have."""
+    known = {model for other in others for model in machine_terms.models(other.fleet)}
+    yield from equal_terms(case.terms, [model for model in machine_terms.models(case.fleet) if model not in known])
+
+
+def equal_terms(terms: machine_terms.Terms, models: Sequence[str]) -> Iterator[str]:
+    """Say of which models speed or price were not given."""
+    given = {"speed": terms.speeds.by_machine, "price": terms.prices}
+    lacking: dict[tuple[str, ...], list[str]] = {}
+    for model in models:
+        if facts := tuple(fact for fact, known in given.items() if model not in known):
+            lacking.setdefault(facts, []).append(model)
+    for facts, some in lacking.items():
+        remedy = " and ".join(f"--{fact} {some[0]}=N" for fact in facts)
+        yield f"The GPUs of {units.listing(some)} were taken as equal in {' and '.join(facts)} to the others; give {remedy}."
+
+
+def of_mix(shop: mixes.Shop, goal: goals.Goal, found: mixes.Cheapest, drawn: Drawn) -> str:
+    """Name the cheapest purchase, for how many redrawn demands it is enough, and what each model alone would take."""
+    if found.best is None:
+        return f"{goal.words}: no purchase of {', '.join(found.alone)} that was tried is enough."
+    if not found.best:
+        return f"{goal.words}: is met today; 0 more machines{_enough(goal, drawn)}."
+    bought = " and ".join(f"{count} {kind}" for kind, count in found.best.items())
+    said = [f"{goal.words}: the cheapest purchase is {bought} ({_price(shop, found.best)}){_enough(goal, drawn)}."]
+    alone = [
+        f"no number of {kind} that was tried" if count is None else f"{count} {kind} ({_price(shop, {kind: count})})"
+        for kind, count in found.alone.items()
+        if {kind: count} != found.best
+    ]
+    if alone:
+        said.append(f"With one model alone: {'; '.join(alone)}.")
+    if found.step > 1:
+        said.append(f"Mixes were tried in steps of {found.step} machines or racks.")
+    return " ".join([*said, *equal_terms(shop.today.terms, list(found.alone) if len(found.alone) > 1 else [])])
+
+
+def _price(shop: mixes.Shop, bought: mixes.Purchase) -> str:
+    cost, power = shop.cost(bought), shop.power_kw(bought)
+    words = f"{tables.amount(cost * tables.MONTH_H)} a month" if shop.today.terms.usual_price else f"{cost:g} GPUs"
+    return f"{words}, {tables.amount(power)} kW" if power else words
+
+
+def _enough(goal: goals.Goal, drawn: Drawn) -> str:
+    met = [goal.met(values[tables.goal_row(goal)]) for values in drawn[1:]]
+    return f"; enough for {sum(met)} of {len(met)} redrawn demands" if met else ""
+
+
+def of_goal(goal: goals.Goal, values: Mapping[str, Drawn]) -> str:
+    """Say which cases meet a goal, and which of them costs least."""
+    met = {name: drawn[0] for name, drawn in values.items() if goal.met(drawn[0][tables.goal_row(goal)])}
+    missed = [name for name in values if name not in met]
+    parts = [f"{verb} by {', '.join(names)}" for verb, names in (("met", list(met)), ("missed", missed)) if names]
+    costs = {name: figures[tables.MONTHLY] for name, figures in met.items() if tables.MONTHLY in figures}
+    if len(set(costs.values())) > 1:
+        parts.append(f"the cheapest that meets it is {min(costs, key=costs.__getitem__)}")
+    return f"{goal.words}: {'; '.join(parts)}."
+
+
+def of_replays(case: cases.Case) -> list[str]:
+    """Return what every replay of a case assumes."""
+    said = [f"{summary.declarations(case.trace)}."]
+    if not case.trace.has_eligible_times:
+        said.append("Every job could start when it was submitted: the trace names no dependencies or holds.")
+    said.append(_run_times(case))
+    said.append(
+        "The cluster is empty at first, the policy knows the mix of pod sizes, and demand does not react to waits."
+    )
+    return said
+
+
+def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> list[str]:
+    """Return what the answers about some cases rest on."""
+    today, terms = made[0], made[0].terms
+    said = [f"Today's queue rule is {today.queue.mode}, with the scoring policy {today.policy.metadata.name}."]
+    if today.trace.recorded_wait_s is None:
+        said.append("The trace has no recorded starts, so nothing shows that the replay behaves like the cluster.")
+    said += of_replays(today)
+    if spec.growth_percent or any(case.load != 1 for case in made):
+        months = " Month 0 has the demand of the trace as a whole." if spec.growth_percent else ""
+        said.append(f"More demand means more jobs like the recorded ones, at the same hours.{months}")
+    if not today.broken.any:
+        said.append("Today no node fails or is under maintenance.")
+    models = list(dict.fromkeys(model for case in made for model in machine_terms.models(case.fleet)))
+    if terms.usual_price:
+        said.append(_prices(terms, models))
+    if terms.power_kw and (unknown := [model for model in models if model not in terms.power_kw]):
+        said.append(f"No power was given for {units.listing(unknown)}, which count as 0 kW.")
+    if spec.max_power_kw:
+        said.append(f"A purchase may draw at most {tables.amount(spec.max_power_kw)} kW.")
+    return said
+
+
+def _run_times(case: cases.Case) -> str:
+    speeds = case.terms.speeds
+    links = "" if isinstance(case.runtime, runtimes.RecordedRuntimes) else ", except for the time of their collectives"
+    if not speeds.by_machine:
+        return f"Jobs run as long as recorded on any GPU model{links}."
+    given = ", ".join(f"{model} {speed:g}" for model, speed in speeds.by_machine.items())
+    return (
+        f"Speeds of a GPU: {given}, others {speeds.usual:g}. Jobs run as long as recorded at speed {speeds.usual:g}, or at that"
+        f" of the GPUs which the trace names{links}. A job has the speed of its slowest node; placement does not know speeds."
+    )
+
+
+def _prices(terms: machine_terms.Terms, models: Sequence[str]) -> str:
+    prices = ", ".join(f"{model} {terms.prices.get(model, terms.usual_price):g}" for model in models[:10])
+    energy = f", plus {terms.energy_price:g} for a kWh at full power" if terms.energy_price else ""
+    return f"A GPU costs by the hour, used or not: {prices}{energy}. Jobs and tenants pay the fleet's mean price."
