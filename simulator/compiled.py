@@ -71,8 +71,6 @@ def refusal(
         return "it knows no failures and no maintenance"
     if any(shape.gpus > 8 for shape in scored.topology.shapes):
         return "it knows no nodes with more than eight GPUs"
-    if bandwidths.unknown_links(scored.topology).any():
-        return "it predicts a bandwidth on every node, and the links of some are unknown"
     empty = snapshots.empty(scored.topology)
     for number, shape in enumerate(trace.shapes):
         why = _gang_refusal(shape.gang, scored, empty)
@@ -388,12 +386,21 @@ def _gang_rows(
             whole = gang.constraint if role is gang.roles[-1] else TopologyConstraint(gang.constraint.required)
             bounds.append(domain_capacity.bounds(fleet.tree, whole, role))
             roles.append(role)
-    best = [gang_prices.best_possible(fleet, role.request.gpu_models, rule, _whole_gpus(role)) for role in roles]
+    best, best_unknown = (
+        np.array(
+            [
+                gang_prices.best_possible(fleet, role.request.gpu_models, rule, _whole_gpus(role), unknown)
+                for role in roles
+            ],
+            dtype=np.int64,
+        )
+        for unknown in (False, True)
+    )
     ganged = gangs.new_gangs(
         np.array([wanted.index(role.request) for role in roles], dtype=np.int64),
         np.array([role.count for role in roles], dtype=np.int64),
         np.array([bound.required for bound in bounds], dtype=np.int64),
-        np.array(best, dtype=np.int64),
+        best,
         len(fleet.tree.names),
         len(fleet.nodes),
         np.array([bound.preferred for bound in bounds], dtype=np.int64),
@@ -402,7 +409,7 @@ def _gang_rows(
     for gang, row in zip(examples, first_row, strict=True):
         if len(gang.roles) > 1:
             ganged.last[row] = row + 1 + len(models)
-    return ganged, first_row
+    return ganged._replace(best=np.append(ganged.best, np.repeat(best_unknown, 1 + len(models)))), first_row
 
 
 def _whole_gpus(role: Role) -> int:

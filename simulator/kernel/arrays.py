@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model.requests import PodRequest, RequestKind
-from scheduler.placement import scoring_policies, scorings
+from scheduler.placement import bandwidths, scoring_policies, scorings
 from scheduler.placement.score import fragmentation
 from scheduler.snapshot import snapshots, topologies
 
@@ -22,7 +22,8 @@ WEIGHT_NAMES = tuple(scoring_policies.POD_WEIGHTS["opportunity-cost"])
 class Nodes(NamedTuple):
     """Occupancy of every node, in tie order. The kernels change it in place.
 
-    `order` holds the node number of each row; `gpus`, `model` and `shape` do not change.
+    `order` holds the node number of each row; `gpus`, `model` and `shape` do not change. `unknown` marks the nodes whose
+    links are unknown; it is empty if there are none.
     """
 
     cpu: Ints
@@ -37,10 +38,14 @@ class Nodes(NamedTuple):
     model: Ints
     shape: Ints
     order: Ints
+    unknown: NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
 
 
 class Pods(NamedTuple):
-    """Distinct requests; `eligible` has one mask of GPUs per request and node, `best` the widest ring of the fleet."""
+    """Distinct requests; `eligible` has one mask of GPUs per request and node.
+
+    `best` has the widest ring of the fleet for every request, then the same among the nodes whose links are unknown.
+    """
 
     cpu: Ints
     memory: Ints
@@ -84,6 +89,7 @@ def nodes_of(snapshot: snapshots.Snapshot) -> Nodes:
     """Copy a snapshot's occupancy into kernel order."""
     fleet = snapshot.topology
     order = np.argsort(fleet.tie).astype(np.int64)
+    unknown = bandwidths.unknown_links(fleet)
     return Nodes(
         cpu=snapshot.cpu_free[order],
         memory=snapshot.memory_free[order],
@@ -97,6 +103,7 @@ def nodes_of(snapshot: snapshots.Snapshot) -> Nodes:
         model=_models(fleet)[1][order],
         shape=fleet.shape[order].astype(np.int64),
         order=order,
+        unknown=unknown[order if unknown.any() else order[:0]],
     )
 
 
@@ -113,13 +120,14 @@ def pods_of(scored: scorings.Scoring, requests: Iterable[PodRequest]) -> Pods:
     if not all(supported(w.request) for w in wanted):
         raise ValueError("compiled code knows no MIG partitions, NICs or other accelerators")
     order = np.argsort(scored.topology.tie)
+    best = [scored.tables.rings.best(w, scored.topology, unknown) for unknown in (False, True) for w in wanted]
     return Pods(
         cpu=np.array([w.cpu_milli for w in wanted], dtype=np.int64),
         memory=np.array([w.memory_mib for w in wanted], dtype=np.int64),
         gpus=np.array([w.gpus for w in wanted], dtype=np.int64),
         milli=np.array([w.gpu_milli if w.gpus else 0 for w in wanted], dtype=np.int64),
         kind=np.array([kinds[w.kind] for w in wanted], dtype=np.int64),
-        best=np.array([scored.tables.rings.best(w, scored.topology) for w in wanted], dtype=np.int64),
+        best=np.array(best, dtype=np.int64),
         eligible=np.array([w.eligible[order] for w in wanted], dtype=np.uint32).reshape(len(wanted), len(order)),
     )
 

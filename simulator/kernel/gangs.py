@@ -29,7 +29,8 @@ class Gangs(NamedTuple):
     `room` counts the pods that every domain can take, `fit` those of every node (0 or 1), both right up to position
     `seen` of the log of changes. Where the choice of GPU models has a price, a class has `alone` further rows behind its
     own: its room on the nodes of one `model` each. Workers with a smaller last pod have its row in `last`, which has the
-    preferred level of their gang. `beam` is the default rule's. The others are buffers of one decision.
+    preferred level of their gang. `beam` is the default rule's. Where links are unknown, `best` goes on with the
+    figures for such nodes. The others are buffers of one decision.
     """
 
     pod: Ints
@@ -350,9 +351,11 @@ def price_of(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-
     speed = bandwidth(gangs, fabric, nodes, pods, c, chosen, NO_NODE)
     whole = pods.kind[p] == rules.WHOLE
     k = pods.gpus[p] if whole else 0
-    short = 0
-    if gangs.best[c] > 0:
-        short = min(1000, max(0, 1000 - 1000 * speed // gangs.best[c]))
+    unknown = False
+    for i in range(need if len(nodes.unknown) else 0):
+        unknown = unknown or nodes.unknown[fabric.row[chosen[i]]]
+    best = gangs.best[c + len(gangs.pod) * unknown]
+    short = min(1000, max(0, 1000 - 1000 * speed // best)) if best > 0 else 0
     lost_nodes = 0
     for i in range(need):
         node = chosen[i]

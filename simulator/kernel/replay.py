@@ -315,8 +315,13 @@ def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, 
             run.slot_row[slot + i] = fabric.row[ganged.chosen[i]]
             run.slot_mask[slot + i] = gangs.mask_of(fabric, nodes, pods, p, ganged.chosen[i], pods.gpus[p])
         if last >= 0:
-            return uneven_gangs.add_last(run, ganged, fabric, counts, nodes, pods, gang, within, slot)
-        return speed if placed else NO_ROOM
+            speed = uneven_gangs.add_last(run, ganged, fabric, counts, nodes, pods, gang, within, slot)
+        if not placed:
+            return NO_ROOM
+        for i in range(classes.size[c] if len(nodes.unknown) else 0):
+            if nodes.unknown[run.slot_row[slot + i]]:
+                return 0
+        return speed
     row = _lone(run, nodes, pods, rule, scored, p)
     if row < 0:
         return NO_ROOM
@@ -326,7 +331,9 @@ def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, 
         run.slot_mask[slot] = scored.gpu[p, row]
         return 0
     run.slot_mask[slot] = gangs.mask_of(fabric, nodes, pods, p, node, pods.gpus[p])
-    return fabric.ring[fabric.start[fabric.shape[node]] + run.slot_mask[slot]] if pods.gpus[p] > 1 else 0
+    if pods.gpus[p] < 2 or rules.has_unknown_links(nodes, row):
+        return 0
+    return fabric.ring[fabric.start[fabric.shape[node]] + run.slot_mask[slot]]
 
 
 @jit.hot

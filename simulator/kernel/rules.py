@@ -267,13 +267,20 @@ def _opportunity(rule, nodes, pods, n, p, before, scratch):  # type: ignore[no-u
 @jit.hot
 def _shortfall(rule, nodes, pods, n, p):  # type: ignore[no-untyped-def]
     """Return by how many per mille the best ring on node n falls short of the fleet's best; twin of `opportunity`."""
-    if pods.best[p] == 0:
+    best = pods.best[p + len(pods.cpu) * has_unknown_links(nodes, n)]
+    if best == 0:
         return 0
     free = 0
     for g in range(nodes.gpus[n]):
         if nodes.gpu[n, g] == FULL and (pods.eligible[p, n] >> g) & 1:
             free |= 1 << g
-    return 1000 - min(1000, 1000 * ring(rule, nodes.shape[n], pods.gpus[p], free) // pods.best[p])
+    return 1000 - min(1000, 1000 * ring(rule, nodes.shape[n], pods.gpus[p], free) // best)
+
+
+@jit.hot
+def has_unknown_links(nodes, n):  # type: ignore[no-untyped-def]
+    """Return whether the bandwidths of node n only rank places, and are compared with those of such nodes alone."""
+    return len(nodes.unknown) > 0 and nodes.unknown[n]
 
 
 @jit.hot

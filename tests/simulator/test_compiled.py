@@ -31,7 +31,7 @@ pytestmark = [
     pytest.mark.timeout(1800),  # its stage runs at low priority
 ]
 
-SEEDS = (2, 3)
+SEEDS = (1, 2, 3, 6)
 
 COLUMNS = [
     *("state", "start_s", "end_s", "wait_s", "run_s", "reference_s", "lost_s", "starts"),
@@ -100,13 +100,17 @@ def test_a_replay_in_compiled_code_is_the_same_replay(name: str, mode: queue_con
         np.testing.assert_allclose(twin.series.fragmented_gpus, plain.series.fragmented_gpus)
 
 
-def wired_fleet(seed: int) -> topologies.Topology:
-    """Machines with links and NICs, two NVLink fabrics of trays; some branches leave a level out, and names are in no order."""
+def wired_fleet(seed: int, unknown: int = 0) -> topologies.Topology:
+    """Machines with links and NICs, two NVLink fabrics of trays; some branches leave a level out, and names are in no order.
+
+    Some more machines have links that are unknown.
+    """
     random = np.random.default_rng(seed)
-    kinds = [*["hgx-h100"] * 14, *["l40s-8"] * 4, *["gb200-nvl72"] * 8]
+    kinds = [*["hgx-h100"] * 14, *["l40s-8"] * 4, *["gb200-nvl72"] * 8, *[""] * unknown]
     nodes, paths = {}, {}
     for number, kind in zip(random.permutation(len(kinds)), kinds, strict=True):
-        node = catalog.build(kind, f"n{number}")
+        name = f"n{number}"
+        node = catalog.build(kind, name) if kind else catalog.assume(catalog.plain(name, 8, "X", 96_000, 800_000))
         if node.gpus[0].fabric_id:
             node = replace(node, gpus=tuple(replace(gpu, fabric_id=f"f{number % 2}") for gpu in node.gpus))
         block, rack = random.integers(4, size=2)
@@ -215,7 +219,11 @@ def with_odd_sizes(trace: Trace, seed: int) -> Trace:
 def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: queue_config.Mode) -> None:
     fast = speeds.Speeds({"l40s-8": 0.4, "gb200-nvl72": 2.5})
     for seed in SEEDS:
-        made = (wired_fleet(seed), talking_trace(seed, 120)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 120))
+        made = (
+            (wired_fleet(seed, unknown=5), talking_trace(seed, 120))
+            if seed % 3
+            else (mixed_fleet(), plain_trace(seed, 120))
+        )
         fleet, trace = made[0], with_owners(with_odd_sizes(made[1], seed), seed)
         scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
         queue = queue_config.QueueConfig(

@@ -88,7 +88,7 @@ def _serve(s):  # type: ignore[no-untyped-def]
 def _try(s, job):  # type: ignore[no-untyped-def]
     """Start a job, or block its shape."""
     speed = states.find_allowed(s, job)
-    if speed != NO_ROOM and speed * 100 < s.rules.best[s.jobs.kind[job]] * s.rules.least_bandwidth:
+    if speed > 0 and speed * 100 < s.rules.best[s.jobs.kind[job]] * s.rules.least_bandwidth:
         # The look at the future writes into the job's slots, so that its place has to be found again.
         speed = NO_ROOM if _waits_for_better(s, job, speed) else states.find_allowed(s, job)
     if speed == NO_ROOM:

@@ -115,12 +115,15 @@ def find_allowed(s, job):  # type: ignore[no-untyped-def]
     if kept == NOBODY or in_time or not queues.is_before(s.queue, kept, job):
         return find(s, job)
     p = s.classes.pod[s.jobs.kind[job]]
-    widest = s.pods.best[p]
+    twin = p + len(s.pods.cpu)
+    widest, widest_unknown = s.pods.best[p], s.pods.best[twin]
     _set_kept_up(s, False)
-    if widest:
-        _set_widest(s, p, _widest(s, p))
+    for at in (p, twin):
+        if s.pods.best[at]:
+            _set_widest(s, p, at, _widest(s, p, at))
     speed = find(s, job)
-    _set_widest(s, p, widest)
+    _set_widest(s, p, p, widest)
+    _set_widest(s, p, twin, widest_unknown)
     _set_kept_up(s, True)
     return speed
 
@@ -178,20 +181,20 @@ def _set_kept_up(s, up):  # type: ignore[no-untyped-def]
 
 
 @jit.inner
-def _widest(s, p):  # type: ignore[no-untyped-def]
-    """Return the widest ring for pod p that a node which is not closed has when it is empty."""
+def _widest(s, p, at):  # type: ignore[no-untyped-def]
+    """Return the widest ring for pod p that an open node has when it is empty, among those of ``Pods.best[at]``."""
     nodes, widest = s.nodes, 0
     for row in range(len(nodes.up)):
-        if nodes.up[row] and nodes.gpus[row] >= s.pods.gpus[p]:
+        if nodes.up[row] and nodes.gpus[row] >= s.pods.gpus[p] and rules.has_unknown_links(nodes, row) == (at != p):
             usable = s.pods.eligible[p, row] & ((1 << nodes.gpus[row]) - 1)
             widest = max(widest, rules.ring(s.rule, nodes.shape[row], s.pods.gpus[p], usable))
-            if widest == s.pods.best[p]:
+            if widest == s.pods.best[at]:
                 break
     return widest
 
 
 @jit.hot
-def _set_widest(s, p, widest):  # type: ignore[no-untyped-def]
-    if s.pods.best[p] != widest:
-        s.pods.best[p] = widest
+def _set_widest(s, p, at, widest):  # type: ignore[no-untyped-def]
+    if s.pods.best[at] != widest:
+        s.pods.best[at] = widest
         s.scored.seen[p] = -1
