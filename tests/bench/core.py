@@ -16,7 +16,7 @@ from simulator import kernel
 from simulator.fleet import fleets
 from simulator.packing_study import inflation
 from simulator.trace import traces
-from tests.bench import clock, figure, inputs, large_fleets, million
+from tests.bench import clock, figure, inputs, large_fleets, million, tuning
 
 if kernel.AVAILABLE:
     from simulator.kernel import arrays, inflate
@@ -163,3 +163,7 @@ def measurements(given: Path | None) -> Iterator[tuple[str, figure.Measurement]]
     yield "naive against incremental scoring", naive_ratio
     yield "million jobs on 5000 x 8", million.seconds
     yield "million jobs, peak memory", million.peak_gib
+    yield "million jobs on 5000 x 8: one in a hundred of an odd size", functools.partial(million.seconds, odd=True)
+    yield "million jobs, peak memory: one in a hundred of an odd size", functools.partial(million.peak_gib, odd=True)
+    for queue in ("quick", "skip"):
+        yield f"tune on 5000 real jobs: from the queue {queue}", functools.partial(tuning.seconds, given, queue)

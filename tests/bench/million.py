@@ -7,6 +7,7 @@ import resource
 import subprocess
 import sys
 import time
+from dataclasses import replace
 
 import numpy as np
 
@@ -15,7 +16,7 @@ from scheduler.placement import scorings
 from scheduler.snapshot import topologies
 from simulator import compiled, outcomes, scenario
 from simulator.fleet import fleets
-from simulator.trace import jobs, samples, synthetic
+from simulator.trace import jobs, pods, samples, synthetic
 from tests.bench import figure
 
 JOBS = 1_000_000
@@ -23,33 +24,45 @@ WARM_JOBS = 2_000
 FLEET = "5000x8"
 GIB = 1 << 30
 
+ODD_SIZES = (9, 11, 13, 17, 20, 28, 36, 100)
+"""GPUs that do not divide into equal pods."""
+
 
 @functools.cache
-def measured() -> dict[str, float]:
+def measured(odd: bool = False) -> dict[str, float]:
     """Run once in another process and return what it printed."""
-    done = subprocess.run([sys.executable, "-m", "tests.bench.million"], capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", "tests.bench.million", *["odd"] * odd]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise figure.Missing(done.stderr.strip().splitlines()[-1] if done.stderr.strip() else "the run failed")
     result: dict[str, float] = json.loads(done.stdout)
     return result
 
 
-def seconds() -> tuple[float, str]:
+def seconds(odd: bool = False) -> tuple[float, str]:
     """Return the time from columns to outcome, compiled code warm."""
-    got = measured()
+    got = measured(odd)
     words = f"{got['finished']:.0f} finished, {got['events']:.0f} events, utilisation {got['utilisation']:.1f} %"
     apart = f"drawing of the trace apart ({got['drawn_s']:.1f} s)"
     return got["seconds"], f"{words}; processor time {got['processor_s']:.1f} s; {apart}"
 
 
-def peak_gib() -> tuple[float, str]:
+def peak_gib(odd: bool = False) -> tuple[float, str]:
     """Return the peak memory of the process: trace, replay and outcome."""
-    return measured()["peak_gib"], "of the whole process"
+    return measured(odd)["peak_gib"], "of the whole process"
 
 
 def draw(jobs: int) -> jobs.Trace:
     """Draw the workload."""
     return synthetic.generate(samples.benchmark(jobs), np.random.default_rng(42))
+
+
+def with_odd_sizes(trace: jobs.Trace) -> jobs.Trace:
+    """Give every hundredth job an odd size; it keeps its GPU-hours, so that the load stays the same."""
+    shape, rows = trace.shape.copy(), np.arange(0, len(trace), 100)
+    shape[rows] = len(trace.shapes) + np.arange(len(rows)) % len(ODD_SIZES)
+    odd = replace(trace, shapes=(*trace.shapes, *map(pods.training, ODD_SIZES)), shape=shape)
+    return replace(odd, duration_s=trace.duration_s * trace.gpus() / odd.gpus())
 
 
 def replay(trace: jobs.Trace, fleet: topologies.Topology) -> outcomes.Outcome:
@@ -63,7 +76,7 @@ def main() -> None:
     fleet = topologies.compile_topology(fleets.preset(FLEET))
     replay(draw(WARM_JOBS), fleet)
     begin = time.perf_counter()
-    trace = draw(JOBS)
+    trace = with_odd_sizes(draw(JOBS)) if sys.argv[1:] == ["odd"] else draw(JOBS)
     drawn_s = time.perf_counter() - begin
     begin, own = time.perf_counter(), time.process_time()
     replayed = replay(trace, fleet)

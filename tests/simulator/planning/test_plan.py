@@ -166,12 +166,14 @@ def test_the_month_of_a_missed_goal_is_said_for_redrawn_demands_too(files: Path)
     rows = "".join(f"j{day},{day * 86_400},43200,8,a\n" for day in range(4))
     (files / "jobs.csv").write_text(JOBS.splitlines()[0] + "\n" + rows)
     (answer,) = planned(files, "--goal", "wait max < 1min", "--growth", 100, "--draws", 2)["answers"]
-    assert " months) for the demand as recorded; for 2 redrawn demands it holds " in answer
+    assert answer.endswith(
+        "month 2 after the trace for the demand as recorded; for 2 redrawn demands it is missed in month 2"
+    )
 
 
 def test_racks_are_bought_whole_and_take_jobs_that_no_tray_holds(files: Path) -> None:
     got = planned(files, "--goal", "wait max < 1min", "--grow", "gb200-nvl72")
-    assert got["answers"] == ["wait max < 1min: 18 more gb200-nvl72 (racks of 18)"]
+    assert got["answers"][0] == "wait max < 1min: 18 more gb200-nvl72 (racks of 18)"
 
 
 def test_a_document_says_the_same_as_options(files: Path) -> None:

@@ -4,12 +4,12 @@ import json
 from pathlib import Path
 from typing import Any
 
+import click
 import numpy as np
 import pytest
-import yaml
 
 from scheduler import policies
-from scheduler.service import config
+from scheduler.service import cli, config
 from simulator import compare
 from simulator.planning import tunings
 from tests.simulator import command_line, runs
@@ -44,10 +44,22 @@ def test_a_queue_that_nobody_may_overtake_is_found_to_cost_time(tmp_path: Path) 
     made = tuned(tmp_path, jobs(6, day), "--queue", "fifo", "--patience", 0, "--out", tmp_path / "tuned")
     assert made["worth_changing"], made["answer"]
     assert made["held_out"]["best"] < made["held_out"]["today"]
-    written = yaml.safe_load((tmp_path / "tuned" / "settings.yaml").read_text())
-    live = config.Config(**written)
+    moved = (tmp_path / "tuned").rename(tmp_path / "moved")
+    command = cli.settings(click.Command("run"))
+    live = config.Config(**command.make_context("run", ["--config", str(moved / "settings.yaml")]).params)
     assert live.queue == made["settings"]["queue"] != "fifo"
     assert policies.load(live.policy).kind == "ScoringPolicy"
+
+
+def test_jobs_that_declared_nothing_are_not_served_by_their_true_run_times(tmp_path: Path) -> None:
+    """Short jobs first would help on every day, if the queue could tell them from the long ones."""
+    undeclared = jobs(6, [(0, 2, 8), (0, 2, 8), (1, 8, 8), (1, 8, 8), (1, 1, 8), (1, 1, 8)])
+    header, *rows = undeclared.splitlines()
+    declared = "\n".join([f"{header},expected_s", *(f"{row},{row.split(',')[2]}" for row in rows)])
+    gain, none = (tuned(tmp_path, text, "--queue", "skip") for text in (declared, undeclared))
+    assert (gain["worth_changing"], none["worth_changing"]) == (True, False)
+    assert (gain["settings"]["queue"], gain["settings"]["patience_s"]) == ("quick", 7 * DAY)
+    assert none["assumptions"][0].startswith("0 of 36 jobs declared a run time")
 
 
 def test_nothing_is_changed_where_nobody_waits(tmp_path: Path) -> None:
