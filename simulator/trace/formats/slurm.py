@@ -208,7 +208,8 @@ def _tres(resources: Any) -> str | None:
     """Write a list of resources as text."""
     rows = [row for row in resources or [] if isinstance(row, dict)]
     parts = [
-        f"{row.get('type')}{'/' if row.get('name') else ''}{row.get('name') or ''}={row.get('count')}" for row in rows
+        f"{str(row.get('type')).strip().lower()}{'/' if row.get('name') else ''}{row.get('name') or ''}={row.get('count')}"
+        for row in rows
     ]
     return ",".join(parts) or None
 
@@ -220,8 +221,9 @@ def _value(value: Any) -> Any:
 
 def _moment(value: Any) -> str | None:
     """Write a time of the JSON form, in which 0 and the largest numbers of 32 bits stand for none."""
-    seconds = _value(value)
-    return str(seconds) if isinstance(seconds, int | float) and 0 < seconds < job_lists.MAX_SUBMIT_S else None
+    words = str(_value(value) or 0)
+    is_none = re.fullmatch(r"\d+(\.0*)?", words) and not 0 < float(words) < job_lists.MAX_SUBMIT_S
+    return None if is_none else words
 
 
 def _eligible(source: tables.Table, fields: dict[str, str], start: jobs.Floats | None) -> jobs.Floats | None:
