@@ -99,13 +99,14 @@ def advance(s, b, steps, slowed):  # type: ignore[no-untyped-def]
 def _serve(s, b):  # type: ignore[no-untyped-def]
     """Start jobs in order until one does not fit, then those behind it that delay no reservation."""
     run, jobs, now = s.run, s.jobs, s.run.time[NOW]
-    head, ahead, looked, passed = NOBODY, -np.inf, 0, 0
+    nobody, no_room = np.int64(NOBODY), np.int64(NO_ROOM)  # for constants numba would compile what is called once more
+    head, ahead, looked, passed = nobody, -np.inf, 0, 0
     _forget_verdicts(b)
     for q in range(run.head.shape[1]):
-        before, job = NOBODY, run.head[0, q]
+        before, job = nobody, run.head[0, q]
         while job != NOBODY and looked < b.depth:
             looked += head != NOBODY
-            c, speed = jobs.kind[job], NO_ROOM
+            c, speed = jobs.kind[job], no_room
             if not run.blocked[c] and b.verdict[c] == UNKNOWN:
                 speed = states.find(s, job)
                 run.blocked[c] = speed == NO_ROOM
@@ -243,7 +244,7 @@ def _new_timetable(run, jobs, b):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _reserve(b, milli, lasts, earliest):  # type: ignore[no-untyped-def]
-    start = 1
+    start = np.int64(1)
     while start < b.sizes[STEPS] and b.times[start] < earliest:
         start += 1
     while start < b.sizes[STEPS]:

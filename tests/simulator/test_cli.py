@@ -281,7 +281,7 @@ def test_compiled_code_decides_as_the_engine(files: Path, options: tuple[str, ..
         assert code == 0, err
         measures.append(json.loads(out)["measures"])
     assert measures[0] == pytest.approx(measures[1])
-    code, _, err = replay(files, "--queue", "easy", "--backend", "compiled")
+    code, _, err = replay(files, "--preempt", "--backend", "compiled")
     assert code == 2
     assert "--backend compiled" in err
 
