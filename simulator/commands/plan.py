@@ -359,10 +359,8 @@ class _Planner:
                 for case in self.made
             ]
             self._prepare()
-        elif self.calibration.trusted and any(
-            fit.rule == spec.queue and not fit.agrees for fit in self.calibration.fits
-        ):
-            said.append(f"This plan uses {spec.queue} as asked, so today's column does not show the recorded waits.")
+        elif any(fit.rule == spec.queue and fit.error > self.calibration.best.error for fit in self.calibration.fits):
+            said.append(f"This plan uses {spec.queue} as asked, which fits the recorded waits less well.")
         return said
 
     def _add(self, case: cases.Case) -> None:

@@ -1,4 +1,7 @@
-"""A sweep on a real Dask cluster, on the loopback interface, gives the same result as on one core."""
+"""A sweep on a real Dask cluster, on the loopback interface, gives the same result as on one core.
+
+Its workers are in this process, which saves their start; work and results still travel over TCP.
+"""
 
 import json
 from pathlib import Path
@@ -22,7 +25,9 @@ def test_a_sweep_on_a_local_cluster_is_the_sweep_on_one_core(tmp_path: Path) -> 
     command = ("plan", tmp_path / "jobs.csv", "--fleet", tmp_path / "fleet.yaml", *sweep, "--json", "--workers")
     local = {"host": "127.0.0.1", "dashboard_address": "127.0.0.1:0", "local_directory": str(tmp_path)}
     quiet = {"scheduler_kwargs": {"dashboard": False}, "worker_dashboard_address": None}
-    with distributed.LocalCluster(n_workers=2, threads_per_worker=2, **local, **quiet) as cluster:
+    with distributed.LocalCluster(
+        n_workers=2, threads_per_worker=2, processes=False, protocol="tcp", **local, **quiet
+    ) as cluster:
         code, spread, err = command_line.call(*command, cluster.scheduler_address)
         tasks = cluster.scheduler.n_tasks
     assert code == 0, err

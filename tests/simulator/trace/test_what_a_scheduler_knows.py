@@ -72,7 +72,12 @@ TIMES = ((0, 0, 0), (1, 3600, 3660))
 
 
 def slurm_job(number: int, submit: int, eligible: int, start: int) -> dict[str, object]:
-    time = {"submission": MORNING + submit, "eligible": str(MORNING + eligible), "start": MORNING + start, "elapsed": 3600}
+    time = {
+        "submission": MORNING + submit,
+        "eligible": str(MORNING + eligible),
+        "start": MORNING + start,
+        "elapsed": 3600,
+    }
     return {"job_id": number, "time": time, "tres": {"allocated": [{"type": "gres", "name": "gpu", "count": 8}]}}
 
 
