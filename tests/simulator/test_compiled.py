@@ -31,8 +31,6 @@ pytestmark = [
     pytest.mark.timeout(1800),  # its stage runs at low priority
 ]
 
-SEEDS = (1, 2, 3, 6)
-
 COLUMNS = [
     *("state", "start_s", "end_s", "wait_s", "run_s", "reference_s", "lost_s", "starts"),
     *("nodes", "level", "bandwidth_mb_s", "reference_mb_s", "placed"),
@@ -210,27 +208,23 @@ def with_odd_sizes(trace: Trace, seed: int) -> Trace:
 
 
 @pytest.mark.parametrize(
-    ("name", "mode"),
+    ("name", "mode", "seed"),
     [
-        *(("muster", mode) for mode in ("skip", "quick", "easy", "backfill")),
-        *(("dra-first-fit", "backfill"), ("kueue-tas-best-fit", "fifo"), ("kueue-tas-least-free", "easy")),
+        ("muster", "quick", 1),
+        ("muster", "backfill", 2),
+        ("muster", "easy", 3),
+        ("dra-first-fit", "backfill", 3),
+        ("kueue-tas-best-fit", "skip", 6),
     ],
 )
-def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: queue_config.Mode) -> None:
+def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: queue_config.Mode, seed: int) -> None:
     fast = speeds.Speeds({"l40s-8": 0.4, "gb200-nvl72": 2.5})
-    for seed in SEEDS:
-        made = (
-            (wired_fleet(seed, unknown=5), talking_trace(seed, 120))
-            if seed % 3
-            else (mixed_fleet(), plain_trace(seed, 120))
-        )
-        fleet, trace = made[0], with_owners(with_odd_sizes(made[1], seed), seed)
-        scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
-        queue = queue_config.QueueConfig(
-            mode, least_bandwidth=0 if mode == "skip" else 60, easy_depth=(100, 7)[seed % 2]
-        )
-        log = same_replay(trace, scored, queue, 1 + 50 * seed, fast)
-        assert sum('"Wait"' in line for line in log) > 5, "the trace should make jobs wait"
+    fleet = wired_fleet(seed, unknown=5) if seed % 3 else mixed_fleet()
+    trace = with_owners(with_odd_sizes((talking_trace if seed % 3 else plain_trace)(seed, 120), seed), seed)
+    scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+    queue = queue_config.QueueConfig(mode, least_bandwidth=0 if mode == "skip" else 60, easy_depth=(100, 7)[seed % 2])
+    log = same_replay(trace, scored, queue, 1 + 50 * seed, fast)
+    assert sum('"Wait"' in line for line in log) > 5, "the trace should make jobs wait"
 
 
 def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:

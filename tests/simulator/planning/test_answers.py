@@ -51,6 +51,7 @@ def test_a_chain_of_dependent_jobs_needs_no_more_machines() -> None:
     assert got["answers"][1] == "wait max < 30min: 0 more hgx-h100"
 
 
+@pytest.mark.slow
 def test_busy_last_days_count_in_the_redrawn_demands() -> None:
     rows = [f"d{day}-{n},{day * 86_400 + 32_400},7200,8,x\n" for day in range(20) for n in range(4 if day >= 14 else 1)]
     got = plan(HEADER + "".join(rows), 1, "--goal", "wait max < 30min", "--grow", "hgx-h100", "--draws", 3)

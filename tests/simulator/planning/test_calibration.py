@@ -18,6 +18,8 @@ from simulator.trace import jobs, pods
 from tests.simulator import command_line
 from tests.simulator.planning.small_fleet import FLEET
 
+pytestmark = pytest.mark.slow
+
 JOBS, GPUS = 70, 32
 
 

@@ -51,6 +51,7 @@ def test_a_queue_that_nobody_may_overtake_is_found_to_cost_time(tmp_path: Path) 
     assert policies.load(live.policy).kind == "ScoringPolicy"
 
 
+@pytest.mark.slow
 def test_jobs_that_declared_nothing_are_not_served_by_their_true_run_times(tmp_path: Path) -> None:
     """Short jobs first would help on every day, if the queue could tell them from the long ones."""
     undeclared = jobs(6, [(0, 2, 8), (0, 2, 8), (1, 8, 8), (1, 8, 8), (1, 1, 8), (1, 1, 8)])
