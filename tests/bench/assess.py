@@ -1,6 +1,6 @@
 """`kubectl muster assess` on the dump of a large, busy cluster, in a process of its own.
 
-    python -m tests.bench.assess FILE [NODES]
+    python -m tests.bench.assess FILE [NODES [DRIVER]]
 
 only writes the dump, for a profile.
 """
@@ -14,10 +14,12 @@ import sys
 import tempfile
 import textwrap
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 from tests.bench import figure
+from tests.testbed.fleet import vendor_slices
 
 NODES = 5000
 RACK, BLOCK = 16, 256
@@ -164,22 +166,78 @@ def objects(nodes) -> Iterator[dict]:
     yield from sorted(jobs.items, key=lambda item: item["kind"] == "Job")
 
 
-def write(path: Path, nodes: int) -> None:
+def with_claims(items, driver) -> Iterator[dict]:
+    """Yield the same cluster with the GPUs in a driver's ResourceSlices, and a ResourceClaim for each pod with GPUs."""
+    later, used = {("DeviceClass", driver): vendor_slices.device_class(driver)}, Counter()
+
+    def add(kind, name, namespace, owner=None, **body):
+        own = metadata(name, namespace, {}, owner)
+        later[kind, namespace, name] = {"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": own, **body}
+
+    for item in items:
+        name, namespace = item["metadata"]["name"], item["metadata"].get("namespace")
+        if item["kind"] == "Node":
+            del item["status"]["allocatable"][GPU]
+            model = item["metadata"]["labels"]["nvidia.com/gpu.product"].replace("-", " ").replace(" SXM4 ", "-SXM4-")
+            later["ResourceSlice", name] = vendor_slices.resource_slice(driver, name, [*devices(name, model)])
+            yield item
+            continue
+        holder = item["spec"]["template"] if item["kind"] == "Job" else item
+        [container] = holder["spec"]["containers"]
+        requests = dict(container["resources"]["requests"])
+        if gpus := int(requests.pop(GPU, 0)):
+            asked = {"devices": {"requests": [{"name": "gpus", "exactly": {"deviceClassName": driver, "count": gpus}}]}}
+            add("ResourceClaimTemplate", f"gpus-{gpus}", namespace, spec={"spec": asked})
+            resources = {"requests": requests, "limits": requests, "claims": [{"name": "gpus"}]}
+            holder["spec"] = holder["spec"] | {
+                "containers": [container | {"resources": resources}],
+                "resourceClaims": [{"name": "gpus", "resourceClaimTemplateName": f"gpus-{gpus}"}],
+            }
+        if gpus and holder is item:
+            item["status"]["resourceClaimStatuses"] = [{"name": "gpus", "resourceClaimName": f"{name}-gpus"}]
+            status = {}
+            if node := item["spec"].get("nodeName"):
+                item["status"]["containerStatuses"][0]["resources"] = resources
+                used[node] += gpus
+                status = allocation(item, driver, range(used[node] - gpus, used[node]))
+            add("ResourceClaim", f"{name}-gpus", namespace, ("Pod", name), spec=asked, status=status)
+        yield item
+    yield from later.values()
+
+
+def devices(node, model):
+    for index in range(8):
+        attributes = {"type": "gpu", "uuid": f"GPU-{node}-{index}", "productName": model, "brand": "Nvidia"}
+        attributes |= {vendor_slices.BUS: f"0000:{index + 1}8:00.0", vendor_slices.ROOT: f"pci0000:{index + 1}5"}
+        yield vendor_slices.device(f"gpu-{index}", attributes, memory="81559Mi")
+
+
+def allocation(pod, driver, indices):
+    node, own = pod["spec"]["nodeName"], pod["metadata"]
+    results = [{"request": "gpus", "driver": driver, "pool": node, "device": f"gpu-{index}"} for index in indices]
+    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+    return {
+        "allocation": {"devices": {"results": results}, "nodeSelector": {"nodeSelectorTerms": [term]}},
+        "reservedFor": [{"resource": "pods", "name": own["name"], "uid": own["uid"]}],
+    }
+
+
+def write(path: Path, nodes: int, driver: str = "") -> None:
     """Write a dump as kubectl indents it."""
     with path.open("w") as file:
         file.write('{\n    "apiVersion": "v1",\n    "items": [')
-        for count, item in enumerate(objects(nodes)):
+        for count, item in enumerate(with_claims(objects(nodes), driver) if driver else objects(nodes)):
             file.write(f"{',' * bool(count)}\n{textwrap.indent(json.dumps(item, indent=4), ' ' * 8)}")
         file.write('\n    ],\n    "kind": "List"\n}\n')
 
 
 @functools.cache
-def measured(nodes: int) -> dict[str, tuple[float, str]]:
+def measured(nodes: int, driver: str) -> dict[str, tuple[float, str]]:
     """Run the command once, and return each figure with its note."""
     with tempfile.TemporaryDirectory() as folder:
         dump, out = Path(folder, "cluster.json"), Path(folder, "assessment.json")
         # The peak memory of a child starts at that of its parent, so another process writes the dump.
-        subprocess.run([sys.executable, "-m", "tests.bench.assess", dump, str(nodes)], check=True)
+        subprocess.run([sys.executable, "-m", "tests.bench.assess", dump, str(nodes), driver], check=True)
         began = time.perf_counter()
         with out.open("wb") as file:
             argv = [sys.executable, "-m", "scheduler.kubectl.cli", "assess", "-f", dump, "-o", "json"]
@@ -199,9 +257,10 @@ def measured(nodes: int) -> dict[str, tuple[float, str]]:
 
 def measurements(nodes: int = NODES):
     """Yield the figures."""
-    for name in ("time", "peak memory"):
-        yield name, lambda name=name: measured(nodes)[name]
+    for driver, suffix in (("", ""), (vendor_slices.NVIDIA, " with DRA")):
+        for name in ("time", "peak memory"):
+            yield name + suffix, lambda name=name, driver=driver: measured(nodes, driver)[name]
 
 
 if __name__ == "__main__":
-    write(Path(sys.argv[1]), int(sys.argv[2]) if sys.argv[2:] else NODES)
+    write(Path(sys.argv[1]), int(sys.argv[2]) if sys.argv[2:] else NODES, *sys.argv[3:])

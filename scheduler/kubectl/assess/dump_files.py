@@ -35,9 +35,10 @@ def read(paths: Sequence[Path], into: inputs.Input) -> None:
     into.source = reasons.some([_called(path) for path in paths], 3)
     other_versions = Counter[tuple[str, str]]()
     for path in (file for named in paths for file in _files(named)):
+        file = _called(path)
         with _opened(path) as text:
-            for item in dump_parsers.objects(text, _called(path)):
-                if unread := _add(item, _called(path), into):
+            for item in dump_parsers.objects(text, file):
+                if unread := _add(item, file, into):
                     other_versions[unread] += 1
     for (what, unknown), count in other_versions.items():
         into.notes.append(f"Muster does not read the version of {count:,} {what}: {unknown}.")
@@ -108,7 +109,8 @@ def _opened(path: Path) -> Iterator[io.TextIOWrapper]:
             if raw.peek(2).startswith(GZIP):
                 raw = cast(io.BufferedReader, stack.enter_context(gzip.open(raw)))
             wide = raw.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-            text = io.TextIOWrapper(cast(BinaryIO, raw), "utf-16" if wide else "utf-8-sig", newline="")
+            marked = "utf-8-sig" if raw.peek(1).startswith(codecs.BOM_UTF8[:1]) else "utf-8"  # the former is slower
+            text = io.TextIOWrapper(cast(BinaryIO, raw), "utf-16" if wide else marked, newline="")
             stack.callback(text.detach)
             yield text
     except UnicodeError as error:

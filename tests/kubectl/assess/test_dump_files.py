@@ -2,6 +2,7 @@
 
 import gzip
 import json
+import re
 
 import pytest
 import yaml
@@ -30,6 +31,7 @@ FORMS = {
     "unquoted signs": yaml.safe_dump(DUMP.as_list).replace("image: trainer", "args: [=, <<]").encode(),
     "aliases": yaml.safe_dump({"kind": "List", "items": [*DUMP.items, *DUMP.items]}).encode(),
     "lines": "\n".join(map(json.dumps, reversed(DUMP.items))).encode(),
+    "flat indentation": re.sub("\n +", "\n ", JSON).encode(),
     "array": json.dumps(DUMP.items).encode(),
     "raw lists": "".join(map(of_api_server, ("Pod", "Job", "Node"))).encode(),
     "sorted raw lists": "".join(of_api_server(kind, sort_keys=True) for kind in ("Pod", "Job", "Node")).encode(),
@@ -39,9 +41,10 @@ FORMS = {
 }
 
 
+@pytest.mark.parametrize("chunk", [97, dump_parsers.CHUNK])
 @pytest.mark.parametrize("form", FORMS)
-def test_every_form_gives_the_same(form, tmp_path, monkeypatch):
-    monkeypatch.setattr(dump_parsers, "CHUNK", 97)
+def test_every_form_gives_the_same(form, chunk, tmp_path, monkeypatch):
+    monkeypatch.setattr(dump_parsers, "CHUNK", chunk)
     (tmp_path / "dump").write_bytes(FORMS[form])
     found = runs.assess([tmp_path / "dump"])
     assert dumps.account(found) == {"partly_started": 16} and found.at == "2026-03-02T00:06:00Z"
