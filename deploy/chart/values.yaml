@@ -6,7 +6,7 @@
 
 # schedule: Muster places the gangs of the namespaces that you label.
 # observe: one read-only Deployment records GPU jobs and nodes for `kubectl muster report` (docs/observe.md). It has the
-#   image, resources, nodeSelector, affinity, tolerations and level-labels of `scheduler`.
+#   image, resources, nodeSelector, affinity, tolerations, level-labels and extra-drivers of `scheduler`.
 mode: schedule
 
 # The volume of mode=observe.

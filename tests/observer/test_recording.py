@@ -4,7 +4,7 @@ import orjson
 import pytest
 
 from scheduler.model import names
-from scheduler.observer import records
+from scheduler.observer import observer_config, observers, record_folder, records
 from simulator.fleet import fleets
 from simulator.observed import histories
 from simulator.trace import traces
@@ -179,3 +179,10 @@ def test_the_gang_of_every_operator_is_one_job(cluster, name):
         cluster.at(10 * index).pod(f"g-{index}", clusters.pod_spec(**operator.spec), **marks)
     [(_, *times)] = cluster.bind(g_0="n0").at(100).bind(g_1="n1").at(200).jobs()
     assert times == ["running", 0, 10, 100, 200]
+
+
+def test_the_devices_of_extra_drivers_count_as_gpus(tmp_path):
+    config = observer_config.Config(extra_drivers="npu.example.com, gpu.amd.com")
+    observer = observers.Observer(config, None, record_folder.RecordFolder(tmp_path, 1 << 20))
+    drivers = observer._recorder.known.options.drivers
+    assert drivers[-1] == "npu.example.com" and drivers.count("gpu.amd.com") == drivers.count("gpu.nvidia.com") == 1

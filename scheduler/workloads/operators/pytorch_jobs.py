@@ -3,9 +3,15 @@
 The operator creates all pods at once. An init container of each worker waits for the master, on the worker's node.
 """
 
+import re
+from collections.abc import Iterator
+
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.workloads import custom_workloads, outlines
 from scheduler.workloads.operators import kubeflow
+
+NNODES = re.compile(r"""--nnodes[=\s]+["']?([^\s"':;]+)""")
+"""torchrun's option, with its only number or the lower one."""
 
 
 class PyTorchJob(kubeflow.TrainingJob):
@@ -17,10 +23,24 @@ class PyTorchJob(kubeflow.TrainingJob):
     spec_types = kubeflow.spec_types(kind, replica_specs, "elasticPolicy nprocPerNode")
 
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
-        """``elasticPolicy`` counts the nodes of torchrun, of which the master is one; one bound stands for both."""
+        """``elasticPolicy`` counts the nodes of torchrun, of which the master is one; one bound stands for both.
+
+        The operator passes it in a variable, which ``--nnodes`` overrides. Published recipes have ``minReplicas: 1`` beside
+        a fixed ``--nnodes``: fewer pods would wait for the others on their GPUs.
+        """
         policy = spec.get("elasticPolicy") or {}
         nodes = outlines.amount(policy.get("minReplicas", policy.get("maxReplicas")), 0, where, "spec.elasticPolicy")
-        return nodes - others if nodes else super().least_workers(spec, where, workers, others)
+        if not nodes:
+            return super().least_workers(spec, where, workers, others)
+        stated = (int(text) if re.fullmatch("[0-9]{1,9}", text) else workers + others for text in self._nnodes(spec))
+        return max((nodes, *stated)) - others
+
+    def _nnodes(self, spec: JsonObject) -> Iterator[str]:
+        """Yield the minimum of each ``--nnodes`` in the commands of a job, unless it repeats the operator's variable."""
+        for template in self.templates({"spec": spec}):
+            for container in (template.get("spec") or {}).get("containers") or ():
+                line = " ".join(map(str, (*(container.get("command") or ()), *(container.get("args") or ()))))
+                yield from (text for text in NNODES.findall(line) if "PET_NNODES" not in text)
 
 
 class TFJob(kubeflow.TrainingJob):

@@ -201,6 +201,25 @@ async def test_an_elastic_pytorch_job_starts_with_its_master(cluster, least, sta
         assert await torch.bound() == started
 
 
+@pytest.mark.parametrize(
+    ("command", "pods"),
+    [
+        (["torchrun", "--nnodes=4", "train.py"], 0),
+        (["sh", "-c", "torchrun --nnodes $NODES train.py"], 0),
+        (["torchrun", "--nnodes", "2:4", "train.py"], 3),
+        (["torchrun", "--nnodes=$(PET_NNODES)", "train.py"], 3),
+    ],
+    ids=["fixed", "not known", "a range", "the operator's"],
+)
+async def test_torchruns_own_number_of_nodes_goes_before_the_elastic_policy(cluster, command, pods):
+    item = pytorch_job("g", 3, elasticPolicy={"minReplicas": 1, "maxReplicas": 64})
+    item["spec"]["pytorchReplicaSpecs"]["Worker"]["template"]["spec"]["containers"][0]["command"] = command
+    async with cluster(item, 3) as torch:
+        torch.replicas("worker", range(3))
+        torch.replicas("master", [0])
+        assert (await torch.bound()).total() == pods
+
+
 @pytest.mark.parametrize(("policy", "movable"), [({}, True), ({"restartPolicy": "Never"}, False)])
 async def test_a_job_that_would_fail_is_not_moved(cluster, policy, movable):
     item = pytorch_job("g", 0)
