@@ -579,7 +579,8 @@ class Fleet:
     def _reorder(self) -> None:
         """Take the labels of levels anew; all machines keep others of their labels then."""
         orders = (order.labels for order in self._orders.values())
-        self._labels = frozenset(self.options.level_labels).union(levels.COARSE, levels.FINE, *orders, self._asked)
+        usual = (*levels.COARSE, *levels.FINE, levels.NODE_POOL, levels.TPU_TOPOLOGY)
+        self._labels = frozenset(self.options.level_labels).union(usual, *orders, self._asked)
         self._stale = True
         self.dirty.update(self._nodes)
 

@@ -62,7 +62,8 @@ def places(
 
     Notes
     -----
-    NVLink domains are a level in any case. Where `labels` does not say which, it is the finest that holds them whole.
+    NVLink domains and TPU slices are levels in any case. Where `labels` does not say which, it is the finest that holds
+    them whole.
     """
     ordered: tuple[str, ...] = ()
     if not given.levels:
@@ -73,7 +74,10 @@ def places(
         name: (*given.domains.get(name, nothing), *_domains(machine, ordered)) for name, machine in machines.items()
     }
     if levels.CLIQUE not in ordered:
-        every, paths = _with_cliques(machines, every, paths)
+        cliques = {name: levels.domain(each, dict(each.labels), levels.CLIQUE) for name, each in machines.items()}
+        every, paths = _with_level(levels.CLIQUE, cliques, every, paths)
+    if levels.NODE_POOL not in every and any((slices := _tpu_slices(machines)).values()):
+        every, paths = _with_level(levels.NODE_POOL, slices, every, paths)
     used = [i for i, column in enumerate(zip(*paths.values(), strict=True)) if any(column)]
     narrowed = {name: tuple(path[i] for i in used) for name, path in paths.items()}
     narrowed = _made_distinct(narrowed)
@@ -83,18 +87,23 @@ def places(
     return NodeDomains(levels.names([every[i] for i in used]), kept, rejected, uuids)
 
 
-def _with_cliques(
-    machines: Machines, keys: tuple[str, ...], paths: Mapping[str, tuple[str, ...]]
+def _tpu_slices(machines: Machines) -> dict[str, str]:
+    """Return the TPU slice of each node, "" for none."""
+    labelled = ((name, dict(machine.labels)) for name, machine in machines.items())
+    return {name: own.get(levels.NODE_POOL, "") if levels.TPU_TOPOLOGY in own else "" for name, own in labelled}
+
+
+def _with_level(
+    key: str, domains: Mapping[str, str], keys: tuple[str, ...], paths: Mapping[str, tuple[str, ...]]
 ) -> tuple[tuple[str, ...], dict[str, tuple[str, ...]]]:
-    """Add the level of NVLink domains: the finest one at which no domain is torn apart by the levels above it."""
-    cliques = {name: levels.domain(machine, dict(machine.labels), levels.CLIQUE) for name, machine in machines.items()}
+    """Add a level with the domain of each node: the finest one at which no domain is torn apart by the levels above it."""
     above: dict[str, tuple[str, ...]] = {}
-    for name, clique in cliques.items():
-        if clique:
-            above[clique] = _common(above.get(clique, paths[name]), paths[name])
+    for name, domain in domains.items():
+        if domain:
+            above[domain] = _common(above.get(domain, paths[name]), paths[name])
     place = min((len(shared) for shared in above.values()), default=len(keys))
-    with_cliques = {name: (*path[:place], cliques[name], *path[place:]) for name, path in paths.items()}
-    return (*keys[:place], levels.CLIQUE, *keys[place:]), with_cliques
+    longer = {name: (*path[:place], domains[name], *path[place:]) for name, path in paths.items()}
+    return (*keys[:place], key, *keys[place:]), longer
 
 
 def _common(first: tuple[str, ...], other: tuple[str, ...]) -> tuple[str, ...]:

@@ -38,6 +38,17 @@ FINE = (
 CLIQUE = "nvidia.com/gpu.clique"
 """Multi-node NVLink domain ``clusterUUID.cliqueId``; what the GPUs themselves say goes before the label."""
 
+NODE_POOL, TPU_TOPOLOGY = "cloud.google.com/gke-nodepool", "cloud.google.com/gke-tpu-topology"
+"""On GKE a pool of nodes with the second label is one TPU slice, and workloads name it by the first.
+
+Other pools are no level by themselves: they cut across zones and racks.
+"""
+
+OF_CLOUDS = frozenset(
+    (NODE_POOL, *(key for key in FINE if key.startswith(("cloud.google.com/", "topology.k8s.aws/", "oci."))))
+)
+"""Labels that come with the nodes of a cloud. While their pool is scaled to zero, no node has them."""
+
 NVLINK_LEVEL = "nvlink-domain"
 HOSTNAME = "kubernetes.io/hostname"
 """The last level of many Kueue Topologies: the node itself, which is a level anyhow."""

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from scheduler.model import reasons
+from scheduler.model import levels, reasons
 from scheduler.snapshot import trees
 
 OTHERS = frozenset(
@@ -16,6 +16,8 @@ def would_end(rejection: reasons.Rejection, tree: trees.CompiledTree) -> bool:
 
     It would not where the pods have to share one node, and are too many for an empty one.
     """
+    if rejection.reason is reasons.Reason.NO_SUCH_LEVEL and rejection.level in levels.OF_CLOUDS:
+        return True
     if rejection.reason in OTHERS:
         return False
     return not (rejection.permanent and _of_one_node(rejection.level, tree))

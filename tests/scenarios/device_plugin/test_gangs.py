@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
+from scheduler.model import levels, names
 from tests.scenarios.device_plugin.plugin_towns import GPU, all_gated, fleet, gang, used
 from tests.support import scenarios, towns, truths
 from tests.support.scenarios import count_running, machine, message, nodes, nodes_of
@@ -205,3 +205,23 @@ def test_a_pool_that_is_scaled_to_zero_is_asked_for_nodes(tmp_path, monkeypatch)
         assert count_running(town, "train") == 2
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(1))
+
+
+def test_a_tpu_slice_is_a_level_under_the_label_of_its_node_pool_and_is_asked_for_at_zero(tmp_path, monkeypatch):
+    async def play(town):
+        every = nodes(town)
+        for node, pool in zip(every, "abba", strict=True):
+            town.patch("nodes", node, {"metadata": {"labels": {levels.NODE_POOL: pool}}})
+        town.submit(gang("train", "job", 2, 4, "google.com/tpu", level=levels.NODE_POOL))
+        await asyncio.sleep(60)
+        assert truths.records(town)["job-train"][1] == "NoSuchLevel"  # pools of GPUs are no level
+        conditions = [each for pod in town.pods("train") for each in pod["status"]["conditions"]]
+        assert [each["reason"] for each in conditions] == ["Unschedulable"] * 2
+        for node in every[:3]:
+            town.patch("nodes", node, {"metadata": {"labels": {levels.TPU_TOPOLOGY: "2x4"}}})
+            town.advertise(node, 0, 0)
+            town.advertise(node, 4, 4, "google.com/tpu")
+        await asyncio.sleep(10)
+        assert sorted(nodes_of(town, "train")) == every[1:3]
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(4))
