@@ -26,7 +26,7 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     yield from _of_nodes(cluster)
     yield from _of_levels(cluster)
     yield from _of_podless_groups(cluster)
-    yield from _of_unknown_kinds(cluster)
+    yield from _of_unknown_kinds(cluster, read)
     if unreadable := cluster.known.store.unreadable:
         (store, key), problem = min(unreadable.items())
         yield (
@@ -97,8 +97,8 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
         )
 
 
-def _of_unknown_kinds(cluster: clusters.Cluster) -> Iterator[str]:
-    """Yield the owners of several GPU pods that are no gang, as a TFJob is."""
+def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
+    """Yield the owners of several GPU pods that are no gang, as a TFJob is, or an MPIJob that a dump lacks."""
     known = cluster.known
     owned = (pod for pod in known.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
     alone = (pod for pod in owned if (gang := known.gang_of(pod)) and gang.kind == identities.STANDALONE)
@@ -106,9 +106,10 @@ def _of_unknown_kinds(cluster: clusters.Cluster) -> Iterator[str]:
         f"{pod.owner.kind} {pod.namespace}/{pod.owner.name}" for pod in alone if jobs.asks_for_devices(pod)
     )
     if named := sorted(owner for owner, count in counts.items() if count > 1):
+        remedy = "" if read.listed_at else f" If the dump lacks their kinds, {dump_files.COMPLETE}."
         yield (
             f"The GPU pods of {reasons.counted(len(named), 'owner')} count one by one, so never as partly started or across "
-            f"racks ({reasons.first(named, NAMED)}). If they work together, see docs/workloads.md for how to make them a gang."
+            f"racks ({reasons.first(named, NAMED)}).{remedy} docs/workloads.md says which kinds are gangs, and how to add others."
         )
 
 

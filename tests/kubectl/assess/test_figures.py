@@ -322,5 +322,5 @@ def test_jobs_and_gpus_of_unknown_kinds_are_named(tmp_path):
     dump.pod("bert-1", 8, "", owned)
     found = dump.assess(tmp_path)
     resources, owners = found.notes
-    assert "nvidia.com/a100" in resources and "(Training ml/bert)" in owners
+    assert "nvidia.com/a100" in resources and "(Training ml/bert). If the dump lacks their kinds" in owners
     assert found.summary[0].startswith("Nothing is lost in what could be counted")
