@@ -183,6 +183,11 @@ class ObservedGang:
         )
 
     @property
+    def needed(self) -> int:
+        """Return how many pods have to run together, also while too few exist to know the gang."""
+        return self.gang.minimum if self.gang else self.min_member or len(self.members) + self.missing
+
+    @property
     def complete(self) -> bool:
         """Return whether the gang may be planned."""
         return self.gang is not None and not (self.missing or self.waiting_for or self.held or self.problem)

@@ -32,15 +32,18 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     if not any(pod.plugin_devices for pod in gang.pods):
         return
+    is_first_look = not gang.startup.planned
     gang.startup.planned = {pod.uid: pod for pod in _planned(ctx, gang)}
     gang.startup.bound_at = {
         uid: _bound_at(ctx, gang, pod, now) for uid, pod in gang.startup.planned.items() if pod.node
     }
+    if is_first_look and holding.gang.movable and _may_be_starting(ctx, gang, now):
+        gang.startup.partial_since = now
     if not gang.settled:
         return
     planned = list(gang.startup.planned.values())
     bound = [pod for pod in planned if pod.node and not (pod.gone or pod.deleting)]
-    if len(bound) >= holding.gang.minimum:
+    if len(bound) >= gang.workload.needed:
         gang.startup.partial_since = math.inf
     if outrun := _outrun(ctx, gang):
         yield from _replace_unbound(ctx, gang, outrun, bound, now)
@@ -68,6 +71,16 @@ def _bound_at(ctx: Context, gang: TrackedGang, pod: Pod, now: float) -> float:
     if (known := gang.startup.bound_at.get(pod.uid)) is not None:
         return known
     return now + min(0.0, ctx.seconds_until(pod.started)) if pod.started else now
+
+
+def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
+    """Return whether the leader before may have been waiting for replacements in a gang that this one has adopted.
+
+    No object says whether a gang has ever been whole. One that lacks pods and is this young has little work to lose.
+    """
+    planned = gang.startup.planned.values()
+    is_young = all(now < bound_at + ctx.patience.bind_s for bound_at in gang.startup.bound_at.values())
+    return is_young and len(planned) < gang.workload.needed and all(pod.released for pod in planned)
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:

@@ -55,8 +55,7 @@ class Job:
     @property
     def needed(self) -> int:
         """Return how many of its pods have to run together."""
-        seen = self.seen
-        return seen.gang.minimum if seen.gang else seen.min_member or len(seen.members) + seen.missing
+        return self.seen.needed
 
     @property
     def lacks_owner(self) -> bool:

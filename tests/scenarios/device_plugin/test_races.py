@@ -43,7 +43,8 @@ def test_only_the_pinned_pod_is_replaced_where_another_node_is_free(tmp_path, mo
 
 
 @pytest.mark.parametrize("fault", ["outrun", "rejected"])
-def test_the_bound_pods_go_if_the_replacement_finds_no_node_after_all(tmp_path, monkeypatch, fault):
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_bound_pods_go_if_the_replacement_finds_no_node_after_all(tmp_path, monkeypatch, fault, restarts):
     async def play(town):
         outrun(town) if fault == "outrun" else plugin_towns.reject(town, 1, "UnexpectedAdmissionError")
         town.submit(gang("train", "job", 2))
@@ -55,8 +56,11 @@ def test_the_bound_pods_go_if_the_replacement_finds_no_node_after_all(tmp_path, 
         await asyncio.sleep(3)
         assert count_running(town, "train") == 1
         town.bind_foreign("second-thief", spare, 1)
+        if restarts:
+            await town.restart()
         await asyncio.sleep(30)
-        assert count_running(town, "train") == 0
+        # A new leader tries the node again whose kubelet has rejected a pod.
+        assert count_running(town, "train") == (2 if restarts and fault == "rejected" else 0)
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(3))
 
@@ -108,6 +112,20 @@ def test_a_gang_that_has_run_keeps_its_pods_when_a_kubelet_rejects_one_after_a_r
             town.delete("pods", lost, 0)
         await asyncio.sleep(200)
         assert stays in scenarios.running_pods(town) and count_running(town, "train") == (2 if kind == "job" else 1)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
+
+
+def test_a_new_leader_leaves_a_gang_that_has_run_for_long_its_pods(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(gang("train", "job", 2))
+        await asyncio.sleep(patience.BIND_S + 10)
+        stays, lost = town.pods("train")
+        town.delete("pods", lost["metadata"]["name"], 0)
+        town.bind_foreign("thief", lost["spec"]["nodeName"], 1)
+        await town.restart()
+        await asyncio.sleep(100)
+        assert scenarios.running_pods(town) == {stays["metadata"]["name"], "thief"}
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
