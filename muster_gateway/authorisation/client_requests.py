@@ -21,6 +21,12 @@ OVERRIDES = frozenset(
 )
 """Headers by which web frameworks replace the method or the path."""
 
+INFERENCE = re.compile(
+    r"(/v\d/(chat/completions(/batch)?|completions|responses|messages|embed|embeddings|rerank|score|generate|audio/\w+)"
+    r"|^/(invocations|generate|pooling|classify|rerank|score))/?$"
+)
+"""Routes of model servers. To a request that names no model, vLLM answers with the one that it was started with."""
+
 
 @dataclass(frozen=True, slots=True)
 class Message:
@@ -45,6 +51,10 @@ def read(
     if not OVERRIDES.isdisjoint(sent) or any(name.lower() == "_method" for name, _ in parameters):
         doubt = "a header or query parameter overrides the method or the path; send the request without it"
     unread = body.ambiguous or _disagreement(body, parameters, sent)
+    action = body.action
+    is_plain = message.method == "POST" and message.content and body is not bodies.NOT_READ and not (action or unread)
+    if is_plain and INFERENCE.search(path):
+        action, unread = "infer", "the request names no model, so the server would choose one; name it in the body"
     near = route.get("near", "")
     return GatewayRequest(
         method=message.method,
@@ -53,7 +63,7 @@ def read(
         pool=pool,
         model=body.model,
         tool=body.tool,
-        action=body.action,
+        action=action,
         arguments=body.arguments,
         near=sent.get(near, "") if near else "",
         ambiguous=doubt,

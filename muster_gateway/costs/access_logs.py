@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -29,6 +30,9 @@ GATEWAY_USAGE = "io.envoy.ai_gateway"
 """Namespace of Envoy AI Gateway's own count of tokens."""
 
 BYTES_PER_TOKEN = 4
+
+NO_MODEL = re.compile(r"[^?]*/(mcp|count_tokens|input_tokens)/?(\?|$)")
+"""Paths at which no model runs, although an answer may have numbers of tokens: a tool's result, or the size of a prompt."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +140,8 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         if common.HasField("time_to_first_upstream_tx_byte"):
             answered = _seconds(common.time_to_last_upstream_rx_byte) or _seconds(took)
             busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered)
+        # Fetching a stored answer repeats its usage.
+        uses_tokens = entry.request.request_method == POST and not NO_MODEL.match(entry.request.path)
         is_hinted = bool(pool and endpoint) and SUBSET in hint and not is_running
         yield ServedRequest(
             decision=_text(decision, "decision"),
@@ -149,8 +155,7 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             traceparent=_text(decision, "traceparent"),
             is_running=is_running,
             busy=busy,
-            # Fetching a stored answer repeats its usage.
-            tokens=_tokens(entry) if entry.request.request_method == POST and not is_running else Tokens(),
+            tokens=_tokens(entry) if uses_tokens and not is_running else Tokens(),
             has_hint=SUBSET in hint,
         )
 
@@ -163,6 +168,7 @@ def _tokens(entry: access_log_pb2.HTTPAccessLogEntry) -> Tokens | None:
     """Return the tokens of a request that has ended.
 
     A client can leave the usage out of a stream, by not asking for it or by hanging up. That must not make it free.
+    Some streams begin with a usage, which does not cover the chunks after it.
     """
     metadata = entry.common_properties.metadata.filter_metadata
 
@@ -179,9 +185,14 @@ def _tokens(entry: access_log_pb2.HTTPAccessLogEntry) -> Tokens | None:
     said = numbers(USAGE)
     output = said.get("completion") or said.get("output", 0)
     given = said.get("prompt") or said.get("input") or max(0, said.get("total", 0) - output)
-    if given or output or "chunks" not in said:
+    if given or output:
+        # One later chunk is no stream: a plain answer may have its usage before its text.
+        uncounted = said["later"] if said.get("later", 0) > 1 else 0
+    else:
+        uncounted = said.get("chunks", 0)
+    if not uncounted:
         return Tokens(given, output)
-    return Tokens(entry.request.request_body_bytes // BYTES_PER_TOKEN, said["chunks"], "estimate")
+    return Tokens(max(given, entry.request.request_body_bytes // BYTES_PER_TOKEN), output + uncounted, "estimate")
 
 
 def _text(fields: Any, name: str) -> str:

@@ -72,21 +72,33 @@ class GpuAccounts:
         self._own = ledger_stores.File(self.file.with_name("accounts"))
         self._former = budgets.Budgets.read(self.file)
 
-    async def run(self, folder: Path, spec: Callable[[], PolicySpec]) -> None:
-        """Listen to the workers and exchange the accounts again and again, until cancelled."""
+    async def run(
+        self, folder: Path, spec: Callable[[], PolicySpec], workers: asyncio.Task[None] | None = None
+    ) -> None:
+        """Listen to the workers and exchange the accounts again and again, until cancelled.
+
+        Then wait for the end of `workers`, who hear of requests while they stop, and hand everything over.
+        """
         path = folder / served_requests.SOCKET
         path.unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         listener.bind(str(path))
         listener.setblocking(False)
-        transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Uses(self), sock=listener)
+        transport, uses = await asyncio.get_running_loop().create_datagram_endpoint(lambda: _Uses(self), sock=listener)
         with contextlib.closing(transport):
             try:
                 while True:
                     await self.exchange(time.time(), spec())
                     await asyncio.sleep(EXCHANGE_S)
             finally:
-                if not self._heard.is_empty:  # a replica that is stopped hands over what it has heard
+                if workers is not None:
+                    await asyncio.wait([workers])
+                with contextlib.suppress(BlockingIOError):
+                    while True:
+                        uses.datagram_received(listener.recv(1 << 20), None)
+                if self._sent is not None:  # a write that was interrupted is repeated by itself
+                    await self.exchange(time.time(), spec())
+                if not self._heard.is_empty:
                     await self.exchange(time.time(), spec())
 
     def allowed(self, pools: Iterable[str]) -> None:

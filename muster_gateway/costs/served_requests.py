@@ -94,6 +94,13 @@ class ServedRequests:
         self._tasks.add(task)  # the loop itself keeps no reference
         task.add_done_callback(self._tasks.discard)
 
+    async def finish(self) -> None:
+        """Hand over what waits, before the worker ends."""
+        await asyncio.gather(*self._tasks)
+        if self._flush is not None:
+            self._flush.cancel()
+            self._send()
+
     def _use(self, request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> tuple[Any, ...]:
         """Return the fields of a `Report`, for the part of a request that is new."""
         start, end = request.busy or (request.start, request.end)

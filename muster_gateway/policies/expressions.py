@@ -122,7 +122,8 @@ def facts(principal: Principal, tenant: str, request: GatewayRequest) -> cel.Act
     ``a && b`` be false if one of the two is, even if the other has no value.
     """
     values = {name: read(principal) for name, (_, read) in PRINCIPAL.items()}
-    values |= {name: read(request) for name, (_, read) in REQUEST.items() if not (request.unread and name in OF_BODY)}
+    unknown = {"request.model"} if request.action == "infer" else OF_BODY  # a question to a model calls no tool
+    values |= {name: read(request) for name, (_, read) in REQUEST.items() if not (request.unread and name in unknown)}
     values[TENANT] = tenant
     return ENVIRONMENT.Activation(values)
 

@@ -51,8 +51,10 @@ def of(request: GatewayRequest, ignored: Collection[str] = ()) -> dict[str, str]
         if not INCIDENTAL.fullmatch(name) and name not in ignored
     }
     body, kind = _body(request), headers.pop("content-type", "")
-    if form := BOUNDARY.fullmatch(kind):  # clients draw a new boundary for each attempt
-        body, kind = json.dumps(body.split(f"--{form[2]}"), ensure_ascii=False), "multipart/form-data"
+    form = BOUNDARY.fullmatch(kind)
+    if form and body.startswith(f"--{form[2]}\r\n"):  # clients draw a new boundary for each attempt
+        parts = re.split(rf"(?:^|\r\n)--{re.escape(form[2])}(?=\r\n|--(?:\r\n)?\Z)", body)
+        body, kind = json.dumps(parts, ensure_ascii=False), "multipart/form-data"
     if kind and kind.replace(" ", "").lower() not in ("application/json", "application/json;charset=utf-8"):
         headers["content-type"] = kind
     context = {
@@ -89,10 +91,12 @@ def can_be_shown(request: GatewayRequest, details: Mapping[str, str]) -> bool:
 def _body(request: GatewayRequest) -> str:
     """Return the body; of a JSON-RPC call without its id, and nothing where tool and arguments say it all."""
     text = request.content.decode(errors="surrogateescape")
-    if not request.target or request.unread or request.action in ("", "infer"):
+    if request.method != "POST" or request.unread or request.action in ("", "infer"):
         return text
     try:
         message = json.loads(request.content, object_pairs_hook=_Pairs, parse_float=_Number)
+        if ("jsonrpc", "2.0") not in message:  # to other servers, id says what to act on
+            return text
         call = _Pairs((key, _parameters(value) if key == "params" else value) for key, value in message if key != "id")
         parameters = dict(call).get("params")
         is_bare = request.tool and parameters and {key for key, _ in parameters} <= {"name", "arguments"}

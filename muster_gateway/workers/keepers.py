@@ -95,8 +95,8 @@ class Keeper:
                 await self._has_policy.wait()
                 group.create_task(self._follow_endpoints())
                 group.create_task(self._follow_approvals())
-                group.create_task(self.accounts.run(self.run_folder, lambda: self._present().document.spec))
-                group.create_task(self.supervisor.run())
+                workers = group.create_task(self.supervisor.run())
+                group.create_task(self.accounts.run(self.run_folder, lambda: self._present().document.spec, workers))
                 group.create_task(certificates.publish_ca(self.config, self.api))
         finally:
             for server in getattr(web, "servers", ()):  # its task was cancelled before it could close them

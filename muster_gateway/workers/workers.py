@@ -104,6 +104,7 @@ class Worker:
         finally:
             web.should_exit = True
             await asyncio.gather(*(server.stop(GRACE_S) for server in servers))
+            await served.finish()
             journal.close()
 
     def _approval_uses(self, run_folder: Path) -> approval_uses.Uses:

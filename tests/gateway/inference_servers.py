@@ -46,6 +46,9 @@ class Servers:
         if asked.get("stream"):
             response = web.StreamResponse(headers={"content-type": "text/event-stream"})
             await response.prepare(request)
+            if "first" in asked:  # an event before the text, as /v1/messages and /v1/responses send
+                await response.write(f"data: {json.dumps(asked['first']).ljust(200)}\n\n".encode())
+                await asyncio.sleep(0.02)
             for number in range(1, count + 1):
                 await asyncio.sleep(began + seconds * number / count - time.time())
                 choice = {"index": 0, "delta": {"content": TRICK}}

@@ -72,17 +72,19 @@ async def test_tokens_come_from_the_usage_or_are_estimated(chain: chains.Chain, 
         record = await served(chain, answer.headers["x-muster-decision"])
         return record["input_tokens"], record["output_tokens"], record["tokens_from"]
 
-    plain, large, streamed, without, cut = await asyncio.gather(
+    plain, large, streamed, without, cut, early = await asyncio.gather(
         counted(),
         counted(max_tokens=700_000),  # more than Envoy buffers
         counted(**USAGE),
         counted(stream=True),
         counted(True, **USAGE, max_tokens=600, seconds=300),
+        counted(stream=True, seconds=2, first={"usage": {"input_tokens": 1, "output_tokens": 0}}),
     )
     assert plain == streamed == (inference_servers.PROMPT_TOKENS, 20, "usage")
     assert large == (inference_servers.PROMPT_TOKENS, 700_000, "usage")
     assert without == (100, 20, "estimate")
     assert (cut[0], cut[2]) == (100, "estimate") and 1 <= cut[1] < 600
+    assert (early[0], early[2]) == (100, "estimate") and 1 < early[1] <= 20
 
 
 async def test_pictures_slashes_and_tools_pass(web: aiohttp.ClientSession) -> None:

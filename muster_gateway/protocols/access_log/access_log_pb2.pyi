@@ -82,12 +82,14 @@ class Metadata(_message.Message):
     def __init__(self, filter_metadata: _Optional[_Mapping[str, _struct_pb2.Struct]] = ...) -> None: ...
 
 class HTTPRequestProperties(_message.Message):
-    __slots__ = ("request_method", "request_body_bytes")
+    __slots__ = ("request_method", "path", "request_body_bytes")
     REQUEST_METHOD_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
     REQUEST_BODY_BYTES_FIELD_NUMBER: _ClassVar[int]
     request_method: int
+    path: str
     request_body_bytes: int
-    def __init__(self, request_method: _Optional[int] = ..., request_body_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, request_method: _Optional[int] = ..., path: _Optional[str] = ..., request_body_bytes: _Optional[int] = ...) -> None: ...
 
 class HTTPResponseProperties(_message.Message):
     __slots__ = ("response_code", "response_code_details")

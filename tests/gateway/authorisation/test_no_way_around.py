@@ -101,6 +101,9 @@ def plus(*more: tuple[str, str], **changed) -> Sent:
         plus(body=call("read")[:-1] + ',"paramſ":{"name":"pay"}}'.encode()),
         plus(body=b'{"messages":[],"method":"tools/list"}'),
         plus(body=b'{"jsonrpc":"2.0","method":"call-tool"}'),
+        plus(body=b'{"messages":[]}'),
+        plus(body=b'{"model":"","messages":[]}'),
+        plus(target="/openai/v1/embeddings/", body=b'{"input":"a"}'),
     ],
 )
 def test_a_request_that_servers_read_in_two_ways_is_refused(deciders, sent) -> None:
@@ -119,6 +122,18 @@ def test_what_agrees_with_the_body_passes(deciders) -> None:
         assert checks.answer(deciders["a list of what is denied"], sent).status == 0
 
 
+def test_a_request_without_a_model_is_refused_only_by_rules_about_models(deciders, tmp_path) -> None:
+    sent, rules = (
+        Sent(body=b'{"messages":[]}'),
+        [{"name": "no", "when": 'request.tool == "pay"', "effect": "deny"}, ALL],
+    )
+    assert checks.answer(setups.decider(tmp_path, HEAD % json.dumps(rules)), sent).status == 0
+    assert "names no model" in checks.answer(deciders["a list of what is denied"], sent).content["message"]
+    assert (
+        checks.answer(deciders["a list of what is denied"], dataclasses.replace(sent, target="/v1/files")).status == 0
+    )
+
+
 def ticket(decider, sent: Sent) -> str:
     checks.answer(decider, sent)
     return decider.journal.kept.pop()["ticket"]
@@ -131,6 +146,8 @@ BODIES = [
     b"\\xff",
     b'{"lora_name":"a"}',
     b'{"lora_name":"b"}',
+    b'{"id":17,"method":"refund"}',
+    b'{"id":18,"method":"refund"}',
     b'{"model":"llama","n":1}',
     b'{"model":"llama","n":2}',
     *(call("pay", text) for text in ('{"a":1}', '{"a":1.0}', '{"a":"1.0"}', '{"a":2,"a":1}', '{"a":"\\ud800"}')),
@@ -163,9 +180,14 @@ def test_any_two_bodies_have_two_tickets(deciders, contents) -> None:
     assert len({ticket(deciders["approval"], Sent(body=content)) for content in contents}) == len(contents)
 
 
-def form(boundary: str) -> Sent:
-    body = f'--{boundary}\r\nContent-Disposition: form-data; name="a"\r\n\r\n1\r\n--{boundary}--\r\n'.encode()
+def form(boundary: str, value: str = "1") -> Sent:
+    body = f'--{boundary}\r\nContent-Disposition: form-data; name="a"\r\n\r\n{value}\r\n--{boundary}--\r\n'.encode()
     return Sent(body=body, headers=(Sent().headers[0], ("content-type", f"multipart/form-data; boundary={boundary}")))
+
+
+def test_a_value_that_contains_the_boundary_is_in_the_ticket(deciders) -> None:
+    first, second = (ticket(deciders["approval"], form(name, f"models--{name}")) for name in ("reviewed", "other"))
+    assert first != second
 
 
 def test_another_attempt_has_the_same_ticket(deciders) -> None:

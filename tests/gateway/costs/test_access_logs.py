@@ -84,6 +84,9 @@ async def test_a_server_outside_the_hint_is_an_incident(hint, host, is_outside):
         ({"muster.usage": {"input": 10, "output": 5}}, (10, 5, "usage")),
         ({"muster.usage": {"total": 15}}, (15, 0, "usage")),
         ({"muster.usage": {"chunks": 7}}, (100, 7, "estimate")),
+        ({"muster.usage": {"input": 500, "output": 1, "chunks": 7, "later": 7}}, (500, 8, "estimate")),
+        ({"muster.usage": {"input": 1, "chunks": 7, "later": 7}}, (100, 7, "estimate")),
+        ({"muster.usage": {"prompt": 10, "completion": 5, "chunks": 1, "later": 1}}, (10, 5, "usage")),
         ({"muster.usage": {"chunks": 0, "prompt": float("inf")}}, (0, 0, "usage")),
         ({"io.envoy.ai_gateway": {"llm_input_token": 3, "llm_output_token": 4}}, (3, 4, "gateway")),
         ({}, None),
@@ -99,6 +102,17 @@ async def test_tokens_of_a_request_that_has_ended(metadata, tokens):
     assert (await recorded(logged))[0].tokens == (tokens and access_logs.Tokens(*tokens))
     logged.common_properties.access_log_type = access_logs.PERIODIC
     assert (await recorded(logged))[0].tokens == access_logs.Tokens()
+
+
+@pytest.mark.parametrize(
+    ("path", "tokens"),
+    [("/mcp", 0), ("/tools/mcp/?a=1", 0), ("/v1/messages/count_tokens?beta=true", 0), ("/v1/completions?a=/mcp", 9)],
+)
+async def test_numbers_in_an_answer_are_charged_only_where_a_model_runs(path, tokens):
+    logged = entry()
+    logged.request.request_method, logged.request.path = access_logs.POST, path
+    logged.common_properties.metadata.filter_metadata["muster.usage"].update({"total": 9})
+    assert (await recorded(logged))[0].tokens == access_logs.Tokens(tokens)
 
 
 async def test_a_long_request_is_handed_over_in_parts_and_what_the_gateway_lost_is_named(tmp_path):

@@ -5,16 +5,20 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import tempfile
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import prometheus_client
 import pytest
 import structlog
 from hypothesis import given, settings, strategies
 
-from muster_gateway.costs import accounts, gpu_accounts, ledger_stores, ledgers
+from muster_gateway.audit import journals
+from muster_gateway.costs import access_logs, accounts, gpu_accounts, ledger_stores, ledgers, served_requests
 from muster_gateway.policies import policy_documents
 from scheduler.common.apiserver import client
+from tests import patience
 from tests.released import stored
 from tests.testbed import embedded
 
@@ -142,6 +146,30 @@ async def test_a_replica_that_can_not_write_refuses_by_what_it_knows(tmp_path) -
     site.start("only").used([use(0, 1, 10)])
     await site.every[0].exchange(NOW, policy)
     assert site.views["only"]["research"]["refuse"] and not site.store.data
+
+
+async def test_a_replica_that_is_stopped_charges_what_its_workers_hear_until_their_end(tmp_path) -> None:
+    site, journal = Replicas(tmp_path, Memory(failure="before")), journals.Journal.open(tmp_path, "test", durable=False)
+    request = access_logs.ServedRequest("d", "research", "", "a:1", NOW, NOW + 1, 200, tokens=access_logs.Tokens(7))
+    with tempfile.TemporaryDirectory() as folder:  # the path of a socket has to be short
+        served = served_requests.ServedRequests(journal, lambda: None, Path(folder, served_requests.SOCKET))
+
+        async def work() -> None:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                served.served([request])
+                await served.finish()
+
+        workers = asyncio.create_task(work())
+        keeping = asyncio.create_task(site.start("only").run(Path(folder), spec, workers))
+        await patience.until(lambda: site.views)  # its first write has failed
+        for task in (keeping, workers):
+            task.cancel()
+        await asyncio.wait([keeping, workers])
+    served._socket.close()
+    journal.close()
+    assert list(ledgers.decode(site.store.data).token_days.values()) == [{"research": 7}]
 
 
 async def test_after_an_outage_nothing_is_charged_before_all_replicas_have_written(tmp_path) -> None:
