@@ -33,7 +33,7 @@ class Config(pydantic.BaseModel):
     replicas: Annotated[int, pydantic.Field(ge=1, le=1000)] = pydantic.Field(
         1, description="Replicas of this program; rates of requests are shared out among them."
     )
-    accounts_delay_s: Annotated[float, pydantic.Field(ge=10, le=600)] = pydantic.Field(
+    accounts_delay_s: Annotated[float, pydantic.Field(ge=15, le=600)] = pydantic.Field(
         60.0,
         description="GPU time is charged this long after it has passed. The gateway has to report each request within it, "
         "also one that still runs.",

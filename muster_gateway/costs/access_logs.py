@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -34,6 +35,9 @@ BYTES_PER_TOKEN = 4
 NO_MODEL = re.compile(r"[^?]*/(mcp|count_tokens|input_tokens)/?(\?|$)")
 """Paths at which no model runs, although an answer may have numbers of tokens: a tool's result, or the size of a prompt."""
 
+TRANSIT_S = 2.0
+"""An entry about a running request has no duration, and is at most this old on arrival: Envoy sends entries every second."""
+
 
 @dataclass(frozen=True, slots=True)
 class Tokens:
@@ -63,7 +67,7 @@ class ServedRequest:
     traceparent : str
         Of the decision, "" where there is none.
     is_running : bool
-        It has not ended; `end` is the time of this report.
+        It has not ended; it was still running at `end`.
     busy : tuple of float, or None
         From when to when the server had it; None where the gateway does not say.
     tokens : Tokens or None
@@ -135,11 +139,12 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         start = common.start_time.seconds + common.start_time.nanos / 1e9
         took = common.duration if common.HasField("duration") else common.time_to_last_downstream_tx_byte
         hint = metadata[HINT].fields if HINT in metadata else {}
-        end, pool = start + _seconds(took), _text(decision, "pool")
+        end = max(start, time.time() - TRANSIT_S) if is_running else start + _seconds(took)
+        pool = _text(decision, "pool")
         busy = None
         if common.HasField("time_to_first_upstream_tx_byte"):
-            answered = _seconds(common.time_to_last_upstream_rx_byte) or _seconds(took)
-            busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered)
+            answered = _seconds(common.time_to_last_upstream_rx_byte)
+            busy = (start + _seconds(common.time_to_first_upstream_tx_byte), start + answered if answered else end)
         # Fetching a stored answer repeats its usage.
         uses_tokens = entry.request.request_method == POST and not NO_MODEL.match(entry.request.path)
         is_hinted = bool(pool and endpoint) and SUBSET in hint and not is_running

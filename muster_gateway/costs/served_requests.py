@@ -108,7 +108,7 @@ class ServedRequests:
         if request.is_running:
             if len(self._running) >= MOST:  # their ends went to another worker
                 self._running.clear()
-            self._running[request.decision] = end
+            self._running[request.decision] = max(start, end)
         is_successful, tokens = request.is_successful and not request.is_running, request.tokens or access_logs.Tokens()
         absent = {
             "pool": endpoint is not UNKNOWN and not request.pool,

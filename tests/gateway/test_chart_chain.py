@@ -38,7 +38,8 @@ CLIENTS = Path(__file__).with_name("official_clients.py")
 RESEARCH, SALES = api_keys.new(), api_keys.new()
 LOGIN = "https://login.example.org/realms/staff"
 BUSY_S = 30
-"""Long enough that 2 % of it hide the delays of a loaded machine, and longer than all timeouts of the hooks."""
+"""Long enough that 2 % of it hide the delays of a loaded machine, and longer than the hooks' timeouts and the
+accounts' delay."""
 
 POLICY = f"""\
 apiVersion: muster.dev/v1alpha1
@@ -103,7 +104,7 @@ async def until(ask: Any, within_s: float = 30) -> Any:
 
 def install(cluster: clusters.Cluster, folder: Path) -> None:
     (folder / "policy.yaml").write_text(POLICY, encoding="utf-8-sig", newline="\r\n")
-    values = ("gateway.enabled=true", "gateway.workers=1", "gateway.settings.accounts-delay-s=15")
+    values = ("gateway.enabled=true", "gateway.workers=1", "gateway.settings.accounts-delay-s=20")
     text = helm(
         cluster,
         *("template", "muster", str(manifests.CHART), "--show-only=templates/gateway/*", "--kube-version=v1.37.0"),

@@ -115,10 +115,12 @@ async def test_numbers_in_an_answer_are_charged_only_where_a_model_runs(path, to
     assert (await recorded(logged))[0].tokens == access_logs.Tokens(tokens)
 
 
-async def test_a_long_request_is_handed_over_in_parts_and_what_the_gateway_lost_is_named(tmp_path):
+async def test_a_long_request_is_handed_over_in_parts_and_what_the_gateway_lost_is_named(tmp_path, monkeypatch):
     known = hints.Hints.load({"pools": {"ml/chat": {"endpoints": [{"address": "10.0.0.1:8000", "uid": "a"}]}}})
     running, ended = entry(), entry()
-    running.common_properties.access_log_type, running.common_properties.duration.seconds = access_logs.PERIODIC, 5
+    running.common_properties.access_log_type = access_logs.PERIODIC
+    running.common_properties.ClearField("duration")  # as Envoy sends it
+    monkeypatch.setattr(access_logs.time, "time", lambda: T + 5.5 + access_logs.TRANSIT_S)
     ended.request.request_method = access_logs.POST
     journal = journals.Journal.open(tmp_path, "test", durable=False)
     served = served_requests.ServedRequests(journal, lambda: known, tmp_path / "nobody")
