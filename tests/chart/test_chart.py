@@ -116,9 +116,11 @@ def test_extended_resources_without_the_webhook_are_refused(helm):
 
 @pytest.mark.testbed
 def test_settings_reach_the_programs(helm):
-    rendered = objects(helm, scheduler={"settings": {"patience-s": 600}}, driver={"settings": {"dynamic-mig": False}})
+    rendered = objects(
+        helm, scheduler={"settings": {"patience-s": 2_000_000}}, driver={"settings": {"dynamic-mig": False}}
+    )
     for kind, name, variable in (
-        ("Deployment", "muster-scheduler", {"name": "MUSTER_PATIENCE_S", "value": "600"}),
+        ("Deployment", "muster-scheduler", {"name": "MUSTER_PATIENCE_S", "value": "2000000"}),
         ("DaemonSet", "muster-dra-driver", {"name": "MUSTER_DYNAMIC_MIG", "value": "false"}),
     ):
         assert variable in rendered[kind, name]["spec"]["template"]["spec"]["containers"][0]["env"]

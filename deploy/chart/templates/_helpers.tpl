@@ -17,7 +17,9 @@
 {{/* Options as variables, which know no difference between flags and values: {patience-s: 600} is MUSTER_PATIENCE_S. */}}
 {{- define "muster.settings" -}}
 {{- range $name, $value := . }}
-- {name: {{ printf "MUSTER_%s" ($name | replace "-" "_" | upper) }}, value: {{ $value | toString | quote }}}
+{{- /* Helm reads every number of a values file as a float, which toString would write as 2e+06. */}}
+{{- $text := ternary (toJson $value) (toString $value) (kindIs "float64" $value) }}
+- {name: {{ printf "MUSTER_%s" ($name | replace "-" "_" | upper) }}, value: {{ quote $text }}}
 {{- end }}
 {{- end }}
 
