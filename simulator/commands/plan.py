@@ -219,7 +219,13 @@ class Reading:
     def trace(self, fleet: fabrics.Fabric, bought: Sequence[str] = ()) -> jobs.Trace:
         """Return the jobs, in pods that the fleet can hold, and each kind of machine that is bought."""
         size = pods.of_fleet(fleet.nodes(), self.given["gpus_per_pod"] or 0)
-        size = replace(size, gpus_per_node=min([size.gpus_per_node, *map(purchases.gpus, bought)]))
+        offered = pods.of_fleet(map(purchases.sample, self.spec.kinds))
+        size = replace(
+            size,
+            gpus_per_node=min([size.gpus_per_node, *map(purchases.gpus, bought)]),
+            cpu_milli=min(size.cpu_milli, offered.cpu_milli),
+            memory_mib=min(size.memory_mib, offered.memory_mib),
+        )
         if size not in self._traces:
             self._traces[size] = self._read(size)
         return self._traces[size]

@@ -66,7 +66,7 @@ def command(
 
     \b
     muster-sim tune jobs.csv --fleet fleet.yaml --out tuned
-    helm upgrade muster deploy/chart --namespace muster-system --reuse-values -f tuned/values.yaml
+    helm upgrade muster deploy/chart --namespace muster-system --reset-then-reuse-values -f tuned/values.yaml
     """
     measure = goals.measure(words)
     spec = plan_documents.PlanSpec(

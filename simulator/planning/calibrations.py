@@ -31,7 +31,7 @@ LATENCY_S = 60.0
 TOLERANCE = 0.25
 """Share of the larger mean wait by which the two means may differ; the 90th percentiles may differ by twice that."""
 
-MOST_ERROR = 0.6
+MOST_ERROR = 0.5
 """Of `Fit.error`. Equal means alone prove little: one of five rules often has the right mean for the wrong reason."""
 
 MOST_NEVER = 0.01
@@ -105,7 +105,7 @@ class Calibration:
         )
         if not self.trusted:
             return [said, f"This plan can't be trusted: the replay does not behave like the cluster. {self.cause}"]
-        if max(recorded.mean, recorded.p99) <= LATENCY_S:
+        if recorded.mean <= LATENCY_S:
             return [f"{said} They agree, but hardly any job waited, so this says little about a busier cluster."]
         return [f"{said} They agree."]
 

@@ -17,6 +17,8 @@ LEAST_BLOCKS = 2
 JITTER_S = 1800.0
 """Added jobs come so much earlier or later than those that they are like."""
 
+NOTICEABLE, THIN = 0.05, 0.5
+"""A lead-in takes at least this share of a trace's time, and has at most this share of its mean rate of jobs."""
 
 DATED_S = 1e8
 """Later times count from 1970."""
@@ -32,6 +34,19 @@ def block_s(trace: jobs.Trace) -> float:
     """Return the length of the parts that are drawn: weeks, days where the trace is short, 0 where nothing can be drawn."""
     span = _span_s(trace)
     return next((length for length in (WEEK_S, DAY_S) if span >= LEAST_BLOCKS * length), 0.0)
+
+
+def lead_in(trace: jobs.Trace) -> tuple[int, float]:
+    """Return the jobs and the length of a thin beginning in which no job ends; zeros if the trace has none.
+
+    An export of a period also lists the older jobs that still ran then, but not the others of their time.
+    """
+    waits = 0.0 if trace.recorded_wait_s is None else np.nan_to_num(trace.recorded_wait_s)
+    first_end = float((trace.submit_s + waits + trace.duration_s).min())
+    early = int(np.searchsorted(trace.submit_s, first_end))
+    length, span = first_end - float(trace.submit_s[0]), _span_s(trace)
+    is_thin = max(DAY_S, NOTICEABLE * span) < length < span and early / len(trace) < THIN * length / span
+    return (early, length) if is_thin else (0, 0.0)
 
 
 def resampled(trace: jobs.Trace, seed: int) -> jobs.Trace:

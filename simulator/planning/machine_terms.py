@@ -2,12 +2,12 @@
 
 import collections
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.model import fabrics, nodes
 from scheduler.model.machine_models import catalog
 from simulator.collectives.speeds import EQUAL, Speeds
-from simulator.planning import plan_documents
+from simulator.planning import plan_documents, purchases
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +52,20 @@ def models(fleet: fabrics.Fabric) -> collections.Counter[str]:
     return +counted
 
 
+def most_common(fleet: fabrics.Fabric) -> str:
+    """Return the machine model with most GPUs; "" if there are none."""
+    return next((model for model, _ in models(fleet).most_common(1)), "")
+
+
+def _with_recorded(speeds: Speeds, today: fabrics.Fabric) -> Speeds:
+    """Add the speeds at which jobs were recorded. A trace names only GPUs: the machines were today's with these GPUs."""
+    counted = models(today)
+    machines = sorted((node for node in today.nodes() if node.gpus), key=lambda node: counted[node.machine])
+    by_gpu = {node.gpus[0].model.name.lower(): speeds.of(node.machine) for node in machines}
+    absent = {kind: purchases.sample(kind).gpus[0].model.name.lower() for kind in catalog.KINDS if kind not in counted}
+    return replace(speeds, recorded=by_gpu | {kind: by_gpu[gpu] for kind, gpu in absent.items() if gpu in by_gpu})
+
+
 def of_plan(spec: plan_documents.PlanSpec, fleets: list[fabrics.Fabric]) -> Terms:
     """Return the terms of a plan whose first fleet is today's. What was not given is as for today's most common machine.
 
@@ -69,7 +83,7 @@ def of_plan(spec: plan_documents.PlanSpec, fleets: list[fabrics.Fabric]) -> Term
         {model: value for model, own in spec.machines.items() if (value := getattr(own, name)) is not None}
         for name in ("speed", "price", "power_kw")
     )
-    common = next((model for model, _ in models(fleets[0]).most_common(1)), "")
+    common = most_common(fleets[0])
     usual_price = spec.price or prices.get(common) or sum(prices.values()) / max(1, len(prices))
     if spec.energy_price and not (usual_price and power_kw):
         remedy = "give --price and --power MACHINE=KW"
@@ -78,4 +92,5 @@ def of_plan(spec: plan_documents.PlanSpec, fleets: list[fabrics.Fabric]) -> Term
     if spec.max_power_kw and (lacking or not spec.kinds):
         remedy = f"give --power {lacking[0]}=KW" if lacking else "name them with --grow"
         raise plan_documents.PlanError("needs the power of the machines to buy", field="max power", remedy=remedy)
-    return Terms(Speeds(speeds, speeds.get(common, 1.0)), prices, usual_price, power_kw, spec.energy_price)
+    all_speeds = _with_recorded(Speeds(speeds, speeds.get(common, 1.0)), fleets[0]) if speeds else EQUAL
+    return Terms(all_speeds, prices, usual_price, power_kw, spec.energy_price)

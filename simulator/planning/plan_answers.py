@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from simulator import faults
 from simulator.collectives import runtimes
-from simulator.planning import cases, goals, machine_terms, mixes, plan_documents, tables
+from simulator.planning import cases, demands, goals, machine_terms, mixes, plan_documents, tables
 from simulator.report import units
-from simulator.trace import summary
+from simulator.trace import jobs, summary
 
 Drawn = Sequence[tables.Values]
 """The figures of a case for each demand, the recorded one first."""
@@ -85,9 +85,9 @@ def _taken_as_equal(others: Sequence[cases.Case], case: cases.Case) -> Iterator[
     yield from equal_terms(case.terms, [model for model in machine_terms.models(case.fleet) if model not in known])
 
 
-def equal_terms(terms: machine_terms.Terms, models: Sequence[str]) -> Iterator[str]:
-    """Say of which models speed or price were not given."""
-    given = {"speed": terms.speeds.by_machine, "price": terms.prices}
+def equal_terms(terms: machine_terms.Terms, models: Sequence[str], reference: str = "") -> Iterator[str]:
+    """Say of which models speed or price were not given; the `reference` has the speed 1 by definition."""
+    given = {"speed": {*terms.speeds.by_machine, reference}, "price": set(terms.prices)}
     lacking: dict[tuple[str, ...], list[str]] = {}
     for model in models:
         if facts := tuple(fact for fact, known in given.items() if model not in known):
@@ -114,7 +114,8 @@ def of_mix(shop: mixes.Shop, goal: goals.Goal, found: mixes.Cheapest, drawn: Dra
         said.append(f"With one model alone: {'; '.join(alone)}.")
     if found.step > 1:
         said.append(f"Mixes were tried in steps of {found.step} machines or racks.")
-    return " ".join([*said, *equal_terms(shop.today.terms, list(found.alone) if len(found.alone) > 1 else [])])
+    compared = list(found.alone) if len(found.alone) > 1 else []
+    return " ".join([*said, *equal_terms(shop.today.terms, compared, machine_terms.most_common(shop.today.fleet))])
 
 
 def _price(shop: mixes.Shop, bought: mixes.Purchase) -> str:
@@ -144,11 +145,37 @@ def of_replays(case: cases.Case) -> list[str]:
     said = [f"{summary.declarations(case.trace)}."]
     if not case.trace.has_eligible_times:
         said.append("Every job could start when it was submitted: the trace names no dependencies or holds.")
-    said.append(_run_times(case))
+    said += [*_lead_in(case.trace), *_insisting(case.trace), *_pod_sizes(case), _run_times(case)]
     said.append(
         "The cluster is empty at first, the policy knows the mix of pod sizes, and demand does not react to waits."
     )
     return said
+
+
+def _lead_in(trace: jobs.Trace) -> Iterator[str]:
+    early, length = demands.lead_in(trace)
+    if early:
+        yield (
+            f"The first {units.duration(length)} count as demand, but have only {units.counted(early, 'job')} and no end of one."
+            " If the export began later, utilisation and redrawn demands are too low, and a used GPU-hour is too expensive:"
+            " remove the jobs that were submitted before it began."
+        )
+
+
+def _insisting(trace: jobs.Trace) -> Iterator[str]:
+    counts = zip(trace.shapes, trace.shape_counts().tolist(), strict=True)
+    if count := sum(count for shape, count in counts if any(role.request.gpu_models for role in shape.gang.roles)):
+        yield (
+            f"{count} of {len(trace)} jobs run only on the GPU models that they asked for, so other machines do not help them."
+            " With --any-gpu-model they run on any."
+        )
+
+
+def _pod_sizes(case: cases.Case) -> Iterator[str]:
+    """Say where jobs are spread over several nodes in smaller pods than the largest machines hold."""
+    largest = max(role.request.gpus for shape in case.trace.shapes for role in shape.gang.roles)
+    if largest < min(case.trace.gpus().max(), max(len(node.gpus) for node in case.fleet.nodes())):
+        yield f"Jobs run in pods of at most {units.counted(largest, 'GPU')}, also on larger machines; see --gpus-per-pod."
 
 
 def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> list[str]:
@@ -158,6 +185,7 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
     if today.trace.recorded_wait_s is None:
         said.append("The trace has no recorded starts, so nothing shows that the replay behaves like the cluster.")
     said += of_replays(today)
+    said += [f"{case.name}: {words}" for case in made[1:] for words in _pod_sizes(case) if words not in said]
     if spec.growth_percent or any(case.load != 1 for case in made):
         months = " Month 0 has the demand of the trace as a whole." if spec.growth_percent else ""
         said.append(f"More demand means more jobs like the recorded ones, at the same hours.{months}")

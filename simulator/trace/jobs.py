@@ -30,7 +30,7 @@ LATER = frozenset(
         *("balances", "passing", "Admission.preferred", "device_tolerations", "followers", "roles_apart", "template"),
         *("recorded_on", "alike", "replica", "pod_priority", "top_priority", "inner", "together", "label_rules"),
         *("mixes", "serves", "resident", "gpu_parts", "guaranteed", "waits_in_place", "protected_pods", "timed"),
-        *("restart_is_futile", "stateful", "separate_gpus", "parents"),
+        *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus"),
     }
 )
 """Fields of requests and gangs that release 0.1.0 did not have: unused, they leave the hash of a trace as it was."""
@@ -57,12 +57,15 @@ class JobShape:
         Size of one collective, which decides between latency and bandwidth.
     recorded_on : str
         Kind of machine on which the run times were recorded; "" if the trace does not say.
+    recorded_gpus : str
+        The GPU model on which they were recorded, where no kind of machine has it.
     """
 
     gang: gangs.Gang
     communication_milli: int = 0
     message_bytes: int = 0
     recorded_on: str = ""
+    recorded_gpus: str = ""
 
     def __post_init__(self) -> None:
         if not 0 <= self.communication_milli <= 1000:

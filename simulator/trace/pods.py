@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from scheduler.model import gangs, nodes, plugin_resources, requests
+from scheduler.model.machine_models import gpu_models
 from simulator.trace import jobs
 
 
@@ -24,6 +25,8 @@ class PodSize:
         On which a pod insists; none for any.
     slices : tuple of (str, int)
         Slices per GPU of the fleet's nodes, if some advertise slices: see `gpu_slices`.
+    spellings : tuple of str
+        The fleet's own names of GPU models that have capitals: Slurm's job records have them in lower case.
     """
 
     gpus_per_node: int = 8
@@ -31,6 +34,7 @@ class PodSize:
     memory_mib: int = 90_000
     gpu_models: tuple[str, ...] = ()
     slices: tuple[tuple[str, int], ...] = ()
+    spellings: tuple[str, ...] = ()
 
     def request(self, gpus: int) -> requests.PodRequest:
         """Return the request of one pod with whole GPUs."""
@@ -51,7 +55,7 @@ MOST_GPUS_MILLI = 900
 
 
 def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> PodSize:
-    """Return the largest pods that nearly all machines of a fleet can hold, in GPUs as well as in CPU and memory.
+    """Return the largest pods that nearly all machines of a fleet can hold.
 
     Parameters
     ----------
@@ -61,6 +65,7 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
     Notes
     -----
     A few odd machines shall not cut the jobs of all others to pieces: pods may be too large for a tenth of the GPUs.
+    CPU and memory are not from the trace, so they must not keep a pod from any machine.
 
     Examples
     --------
@@ -75,11 +80,13 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
     reached = np.cumsum([len(machine.gpus) for machine in counted])
     fitting = counted[: int(np.searchsorted(reached, reached[-1] * MOST_GPUS_MILLI / 1000)) + 1]
     slices = tuple((machine.name, plugin_resources.slices_per_gpu(dict(machine.labels))) for machine in counted)
+    own_models = {machine.gpus[0].model.name for machine in counted} - gpu_models.MODELS.keys()
     return PodSize(
         gpus_per_pod or len(fitting[-1].gpus),
-        min(DEFAULT.cpu_milli, *(machine.cpu_milli // len(machine.gpus) for machine in fitting)),
-        min(DEFAULT.memory_mib, *(machine.memory_mib // len(machine.gpus) for machine in fitting)),
+        min(DEFAULT.cpu_milli, *(machine.cpu_milli // len(machine.gpus) for machine in counted)),
+        min(DEFAULT.memory_mib, *(machine.memory_mib // len(machine.gpus) for machine in counted)),
         slices=slices if any(count > 1 for _, count in slices) else (),
+        spellings=tuple(sorted(name for name in own_models if name != name.lower())),
     )
 
 

@@ -9,6 +9,8 @@ PART = re.compile(
 )
 """Type and count. A site may give a type any name, such as ``3090``: a number is a type only where a count follows."""
 
+SHARES = re.compile(r"(?:^|[,/:])(?:shard|mps)[:=]")
+
 MOST_ON_A_NODE = 64
 """A larger count without a type is a type whose count was cut off."""
 
@@ -73,6 +75,17 @@ def has_partitions(words: str) -> bool:
     (True, False)
     """
     return any((match := PART.match(part)) and re.fullmatch(PARTITION, match[1] or "") for part in parts(words))
+
+
+def has_shares(words: str) -> bool:
+    """Return whether a list of resources has shards or MPS shares, whose size only the nodes know.
+
+    Examples
+    --------
+    >>> has_shares("cpu=2,gres/shard:a100=4"), has_shares("gres/mps=50"), has_shares("gres/gpu=1")
+    (True, True, False)
+    """
+    return bool(SHARES.search(words))
 
 
 def nodes(words: str) -> int:

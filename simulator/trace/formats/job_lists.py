@@ -122,9 +122,9 @@ def shape(gpus: float, model: str, size: pods.PodSize, pod_gpus: float = 0) -> j
     known_pods = 0 < pod_gpus <= size.gpus_per_node
     made = pods.equal(round(gpus / pod_gpus), pod_gpus, size) if known_pods else pods.training(int(gpus), size)
     known = gpu_products.model(model) if model else None
-    if known is None:
-        return made
-    return jobs.JobShape(made.gang, made.communication_milli, made.message_bytes, machine_with(known.name))
+    name = known.name if known else model
+    kind = machine_with(name)
+    return replace(made, recorded_on=kind, recorded_gpus="" if kind else name)
 
 
 @functools.cache

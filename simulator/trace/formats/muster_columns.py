@@ -42,6 +42,7 @@ GANG_COLUMNS = {
 TEXT_COLUMNS = (
     *("shape", "role", "mig", "gpu_models", "accelerators", "required_level", "preferred_level", "roles"),
     "recorded_on",
+    "recorded_gpus",
 )
 SHAPE_COLUMNS = (*POD_COLUMNS, *GANG_COLUMNS, *TEXT_COLUMNS)
 
@@ -163,6 +164,7 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "required_level": own.constraint.required,
         "preferred_level": own.constraint.preferred,
         "recorded_on": shape.recorded_on,
+        "recorded_gpus": shape.recorded_gpus,
         "roles": "" if plain else ROLES.dump_json(own.roles, exclude_defaults=True).decode(),
     }
     return {field: None if value == "" else value for field, value in row.items()}
@@ -198,7 +200,8 @@ def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[
             min_member=numbers["min_member"],
             preemptible=bool(numbers["preemptible"]),
         )
-        return jobs.JobShape(template, numbers["communication_milli"], numbers["message_bytes"], texts["recorded_on"])
+        recorded = (texts["recorded_on"], texts["recorded_gpus"])
+        return jobs.JobShape(template, numbers["communication_milli"], numbers["message_bytes"], *recorded)
     except pydantic.ValidationError as error:
         fault = error.errors()[0]
         place = ".".join(str(part) for part in fault["loc"])

@@ -17,7 +17,7 @@ from simulator.trace.formats import job_lists
 
 RESOURCES = ("alloctres", "reqtres", "allocgres", "reqgres")
 COMMAND = (
-    "sacct --allusers --parsable2"
+    "sacct --allusers --duplicates --parsable2"
     " --format=JobID,Account,Submit,Eligible,Start,End,ElapsedRaw,Timelimit,State,AllocTRES,ReqTRES"
 )
 WHOLE = f"{COMMAND} writes cells whole"
@@ -124,9 +124,11 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         had = [each if each.number else before for each, before in zip(own, had, strict=True)]
         if _plain(field).startswith("req"):  # what was allocated has a model also where any would have done
             asked = [each.model or before for each, before in zip(own, asked, strict=True)]
-    partitioned = sum(any(map(tres.has_partitions, row)) for row in source.frame.select(resources).fill_null("").rows())
-    if partitioned:
-        source.notes.append(f"{partitioned} job{'s' * (partitioned > 1)} had partitions of GPUs, which are not counted")
+    cells = source.frame.select(resources).fill_null("").rows()
+    for parts, has_parts in (("partitions", tres.has_partitions), ("shards or MPS shares", tres.has_shares)):
+        if count := sum(any(map(has_parts, row)) for row in cells):
+            source.notes.append(f"{count} job{'s' * (count > 1)} had {parts} of GPUs, which are not counted")
+    needed = {model: _models(model, size) for model in set(asked) if model}
     running = int(_text(source, fields, "state").is_in(RUNNING).sum())
     if running:
         source.notes.append(job_lists.still_ran(running))
@@ -138,13 +140,20 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
         gpus=np.array([each.number for each in had], dtype=np.int64),
         tenants=_text(source, fields, _plain(tenant) or ("account" if "account" in fields else "user")).to_list(),
         gpu_models=[each.model for each in had],
-        needed_models=[gpu_products.called(model) if model else () for model in asked],
+        needed_models=[needed.get(model, ()) for model in asked],
         expected_s=_limit(source, fields),
         priority=_priorities(source, fields),
         eligible_s=_eligible(source, fields, start),
         start_s=start,
     )
     return job_lists.trace(name, _whole(listed), size, source.sha256, source.file)
+
+
+def _models(gres_type: str, size: pods.PodSize) -> tuple[str, ...]:
+    """Return the GPU models that a request for a type may mean, among them that of the nodes which have this type."""
+    names = {*gpu_products.called(gres_type), *(name for name in size.spellings if name.lower() == gres_type.lower())}
+    known = gpu_products.model(gres_type)
+    return tuple(sorted(names | {known.name} if known else names))
 
 
 def _whole(listed: job_lists.JobList) -> job_lists.JobList:

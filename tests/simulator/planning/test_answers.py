@@ -152,6 +152,63 @@ def test_no_mix_of_three_models_is_cheaper_than_the_one_found(needed: int) -> No
     assert shop.cost(search.run().best) == min(shop.cost(bought) for bought in every if search._meets(bought))
 
 
+def slurm_plan(jobs: list[str], nodes: list[str], *options: object) -> dict[str, Any]:
+    """Plan jobs of an hour, given as AllocTRES|ReqTRES, on nodes given as GRES|CPUS."""
+    rows = "".join(f"{number}|2026-11-02T08:00:00|3600|{job}\n" for number, job in enumerate(jobs))
+    listed = "".join(f"g{number}|{node}|1000000\n" for number, node in enumerate(nodes))
+    Path("jobs.txt").write_text(f"JobID|Submit|ElapsedRaw|AllocTRES|ReqTRES\n{rows}")
+    Path("nodes.txt").write_text(f"NODELIST|GRES|CPUS|MEMORY\n{listed}")
+    code, out, err = command_line.call("plan", "jobs.txt", "--fleet", "nodes.txt", "--workers", 1, "--json", *options)
+    assert code == 0, err
+    result = json.loads(out)
+    return result | {name: case["recorded"] for name, case in result["cases"].items()}
+
+
+def test_cpus_that_no_job_asked_for_keep_it_from_no_machine() -> None:
+    options = ("--goal", "wait max < 1min", "--grow", "dgx-1v", "--grow", "dgx-2")
+    got = slurm_plan(["gres/gpu=8|"] * 3, ["gpu:h100:8|224"], *options)
+    assert {"dgx-1v=2", "dgx-2=1"} <= set(got["cases"])
+    assert slurm_plan(["gres/gpu=8|"] * 11, ["gpu:h100:8|224"] * 10 + ["gpu:h100:8|32"])["today"]["wait, mean"] == 0
+
+
+@pytest.mark.parametrize(
+    ("gres", "machine"), [("a100", "4xA100-SXM4-80GB"), ("A6000", "plain-4xA6000"), ("t4", "4xT4")]
+)
+def test_a_job_runs_as_long_as_recorded_on_the_gpus_that_it_had(gres: str, machine: str) -> None:
+    asked = f"gres/gpu:{gres.lower()}=4"
+    nodes = [f"gpu:{gres}:4|64", "gpu:h100:8|224"]
+    assert slurm_plan([f"{asked}|{asked}"], nodes, "--speed", f"{machine}=0.5")["today"]["GPU-hours"] == 4
+    anywhere = slurm_plan([f"gres/gpu:{gres.lower()}=8|"], nodes, "--speed", f"{machine}=0.5", "--gpus-per-pod", 8)
+    assert anywhere["today"]["completion time, mean"] == 1800
+
+
+@pytest.mark.parametrize("gres", ["h100_sxm", "a100-sxm", "RTX6000", "A100_80GB"])
+def test_a_type_in_sacct_is_that_of_sinfo_and_the_plan_says_that_jobs_insist_on_it(gres: str) -> None:
+    asked = f"gres/gpu:{gres.lower()}=4"
+    got = slurm_plan([f"{asked}|{asked}", "gres/shard=2|gres/shard=2"], [f"gpu:{gres}:4|64"])
+    assert (got["today"]["jobs that never start"], got["today"]["GPU-hours"]) == (0, 4)
+    assert any(said.startswith("1 of 1 jobs run only on the GPU models") for said in got["assumptions"])
+    assert "1 job had shards or MPS shares of GPUs, which are not counted" in got["notes"]
+
+
+def test_a_plan_says_where_it_cuts_jobs() -> None:
+    said = " ".join(plan(FOUR, 1, "--add", "hgx-h100-4=2", "--add", "hgx-h200=1")["assumptions"])
+    assert said.count("in pods of at most") == said.count("hgx-h100-4=2: Jobs run in pods of at most 4 GPUs") == 1
+
+
+def test_the_days_before_an_export_began_are_named() -> None:
+    recent = "".join(f"j{day},{day * 86_400},3600,4,x\n" for day in range(20, 30))
+    said = plan(f"{HEADER}old,0,{21 * 86_400},1,x\n{recent}", 1, "--draws", 0)["assumptions"]
+    assert any("count as demand, but have only 2 jobs" in each for each in said)
+    assert "count as demand" not in " ".join(plan(HEADER + recent, 1, "--draws", 0)["assumptions"])
+
+
+def test_todays_machine_needs_no_speed() -> None:
+    options = ("--goal", "wait max < 1min", "--grow", "hgx-h100", "--grow", "hgx-b200", "--speed", "hgx-b200=2")
+    answers = plan(FOUR, 1, *options, "--price", "hgx-h100=2.5", "--price", "hgx-b200=4")["answers"]
+    assert "taken as equal" not in " ".join(answers)
+
+
 def test_a_document_gives_terms_and_several_machines() -> None:
     spec = {"trace": "jobs.csv", "grow": ["dgx-1v", "dgx-2"], "machines": {"dgx-2": {"speed": 2, "powerKw": 10}}}
     Path("plan.yaml").write_text(json.dumps({"apiVersion": "muster.dev/v1alpha1", "kind": "Plan", "spec": spec}))

@@ -133,6 +133,12 @@ def test_the_right_waits_for_the_wrong_jobs_are_no_agreement(fleet: Path) -> Non
     assert not calibrated(replace(trace, recorded_wait_s=trace.recorded_wait_s[::-1]), fleet).trusted
 
 
+def test_agreement_within_the_slack_of_a_minute_is_said_to_show_little(fleet: Path) -> None:
+    trace = one_node_each(drawn(2, 50_000))
+    made = calibrated(replace(trace, recorded_wait_s=400.0 * (np.arange(JOBS) < 3)), fleet)
+    assert "hardly any job waited" in made.sentences()[0]
+
+
 def test_a_plan_opens_with_the_calibration_and_uses_its_rule(fleet: Path) -> None:
     trace = scheduled(drawn(1).head(30), "fifo")
     columns = (trace.names, trace.submit_s, trace.submit_s + trace.recorded_wait_s, trace.duration_s, trace.gpus())
