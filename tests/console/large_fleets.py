@@ -37,7 +37,9 @@ def explainer(
 ) -> explain_gangs.Explain:
     """Return who answers for a machine without a cluster."""
     known = types.SimpleNamespace(gangs=types.SimpleNamespace(heeded=lambda: ()))
-    compiled = types.SimpleNamespace(topology=core.scoring.topology, failed=(), tainted=(), closed={}, rejected={})
+    compiled = types.SimpleNamespace(
+        topology=core.scoring.topology, failed=(), tainted=(), closed_gpus_at=(), closed={}, rejected={}
+    )
     loop: Any = types.SimpleNamespace(
         machine=core,
         compiled=compiled,
