@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 HERE = Path(__file__).parent
-PARTS = ("chart", "driver", "gateway", "scaler", "scheduler")
+PARTS = ("chart", "driver", "gateway", "kueue", "scaler", "scheduler")
 
 
 class NotEmpty(Exception):

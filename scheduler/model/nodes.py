@@ -13,7 +13,7 @@ MAX_NICS = 32
 """NICs of a node: free NICs are a 32-bit mask."""
 
 
-class Links(enum.Enum):
+class Links(enum.StrEnum):
     """Where the links of a node come from, and so what a predicted bandwidth is worth."""
 
     STATED = "stated"

@@ -204,7 +204,7 @@ class JobRecorder:
         """Bring the jobs that were touched up to date, end those without pods, and open those that Kueue suspends."""
         self._touched |= {self._latest[gang].name: self._latest[gang] for gang in queued & self._latest.keys()}
         former_ends: dict[str, int] = {}
-        for job in sorted(self._touched.values(), key=lambda job: job.submit_s):
+        for job in sorted(self._touched.values(), key=lambda job: (job.submit_s, job.name)):
             queueing = self._queueing.get(job.gang)
             if queueing and queueing.admitted_s and not job.last_start_s:
                 self._admit(job, queueing)
