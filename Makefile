@@ -156,7 +156,7 @@ modules: $(STAMP) # compiled once here, each worker finds them
 	@$(BIN)/python -m pytest --collect-only -qq tests >/dev/null 2>&1 || true
 
 kernels: $(STAMP) # compiled once here; workers that all did it at once would come near the time limits of their tests
-	@$(BIN)/python -m pytest -qq tests/simulator/test_compiled.py -k "in_pieces or (quick and kueue)" >/dev/null 2>&1 || true
+	@$(BIN)/python -m pytest -qq tests/simulator/test_compiled.py -k "in_pieces or (quick and kueue) or (odd_sizes and easy)" >/dev/null 2>&1 || true
 
 parts: $(STAMP) # of the testbed: a test that had to build them would exceed its time limit; where they can't be built, tests say so
 	@$(BIN)/python -m tests.testbed build || true

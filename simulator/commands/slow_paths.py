@@ -12,7 +12,7 @@ from simulator.report import units
 ENGINE_S = 0.002
 """For each job of a replay in the engine, about."""
 
-COMPILING = "compiling the simulator, which takes one to three minutes; the result is kept for later runs"
+COMPILING = "compiling the simulator, which takes two to five minutes; the result is kept for later runs"
 
 
 def announcing_compilation() -> contextlib.AbstractContextManager[None]:
