@@ -81,7 +81,7 @@ class Twin(NamedTuple):
         fresh = arrays.nodes_of(self.snapshot)
         at = int(np.flatnonzero(self.nodes.order == row)[0])
         for mine, theirs in zip(self.nodes, fresh, strict=True):
-            mine[at] = theirs[at]
+            mine[at : at + 1] = theirs[at : at + 1]  # a slice, since `unknown` may be empty
         note(self.rows, self.nodes, self.rule, at)
 
     def choose(self, number: int) -> tuple[int, int]:
