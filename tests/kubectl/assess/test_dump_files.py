@@ -73,7 +73,7 @@ def test_a_folder_and_files_that_overlap(tmp_path):
         (b'{"apiVersion": "v1", "kind": "Node"}', "has a Node without a name"),
         (b'{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": 1}', "Job j is not as an API"),
         (b"\xff\x00\xfe", "is not text in UTF-8 or UTF-16"),
-        (gzip.compress(JSON.encode())[:200], "can't be read"),
+        pytest.param(gzip.compress(JSON.encode())[:200], "can't be read", id="truncated gzip"),
     ],
 )
 def test_a_bad_file_is_named_with_its_fault_and_no_dump_is_left(content, message, tmp_path):
