@@ -20,15 +20,24 @@ from dra_driver.containers import cdi_files, contents, device_metadata, host_fil
 from dra_driver.device_sharing import driver_programs, mig_instances, mps_daemons
 from dra_driver.devices import inventories, known_devices
 from dra_driver.health import clearing, kept, source, taints, watcher
-from dra_driver.kubelet import health_stream, instances, plugin
+from dra_driver.kubelet import health_stream, instances, plugin, sockets
 from dra_driver.metrics import driver_metrics, users, work
 from dra_driver.probe import probes
 from dra_driver.publish import publish_locks
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import access, client
 from scheduler.common.telemetry import logs
 from scheduler.model import nodes
 
 log = structlog.get_logger()
+
+STOPPING = (
+    mig_instances.HardwareError,
+    sockets.SocketError,
+    checkpoints.CheckpointError,
+    access.KubeconfigError,
+    OSError,
+)
+"""What keeps the driver from working and ends in a sentence; anything else is a defect and keeps its traceback."""
 
 Service = Callable[[], Coroutine[Any, Any, None]]
 

@@ -2,36 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
 import importlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import click
-import structlog
 from click import core
 
-from dra_driver import app, leaving
-from dra_driver.claims import checkpoints
-from dra_driver.commands import doctor, health
 from dra_driver.config import Config
-from dra_driver.containers import host_files
-from dra_driver.device_sharing import driver_programs, mig_instances
-from dra_driver.kubelet import sockets
-from dra_driver.probe import host, late, pci, probes, roots, sysfs
-from scheduler.common import options
-from scheduler.common.apiserver import access
+from scheduler.common import lazy_imports, options
 
-log = structlog.get_logger()
+with lazy_imports.deferred():
+    import asyncio
 
-STOPPING = (
-    mig_instances.HardwareError,
-    sockets.SocketError,
-    checkpoints.CheckpointError,
-    access.KubeconfigError,
-    OSError,
-)
-"""What keeps the driver from working and ends in a sentence; anything else is a defect and keeps its traceback."""
+    import structlog
+
+    from dra_driver import app, leaving
+    from dra_driver.claims import checkpoints
+    from dra_driver.commands import doctor, health
+    from dra_driver.containers import host_files
+    from dra_driver.device_sharing import driver_programs
+    from dra_driver.probe import host, late, pci, probes, roots, sysfs
 
 
 def settings(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -86,10 +77,10 @@ def _serve(config: Config) -> None:
             pci.mapping(config.accelerators or pci.MAPPING),
         )  # errors in them come before anything is started
         asyncio.run(app.run(config, late.LateProbe(lambda: open_probe(config))))
-    except (*STOPPING, ValueError) as error:
+    except (*app.STOPPING, ValueError) as error:
         raise click.ClickException(str(error)) from error
     except BaseExceptionGroup as group:
-        known, others = group.split(STOPPING)
+        known, others = group.split(app.STOPPING)
         if known is None or others is not None:
             raise
         raise click.ClickException("; ".join(str(error) for error in _leaves(known))) from group
@@ -110,7 +101,8 @@ def open_probe(config: Config) -> probes.Probe:
         try:
             asyncio.run(driver_programs.make_nodes(programs, ()))
         except driver_programs.SharingError as error:
-            log.debug("the GPU driver's modules can't be loaded", error=str(error))  # NVML gives the reason that counts
+            # NVML gives the reason that counts.
+            structlog.get_logger().debug("the GPU driver's modules can't be loaded", error=str(error))
     return host.probe(root, config.node_name, config.library, config.accelerators, config.driver_root)
 
 

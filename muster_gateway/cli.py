@@ -3,13 +3,17 @@
 Exit codes: 0 done, 1 the answer is no (a test failed, a log does not verify), 2 bad input, 130 interrupted.
 """
 
+from __future__ import annotations
+
 import sys
 from collections.abc import Sequence
 
 import click
 
-from scheduler.common import bad_input, lazy_commands
-from scheduler.common.apiserver import access, errors
+from scheduler.common import lazy_commands, lazy_imports
+
+with lazy_imports.deferred():
+    from scheduler.common import exit_errors
 
 COMMANDS = {
     "run": ("run", "Answer gateways until SIGTERM."),
@@ -20,7 +24,6 @@ COMMANDS = {
     "envoy": ("envoy", "Examine a configuration of Envoy, or print a right one."),
     "approve": ("approve", "Answer a ticket in a trial without an API server."),
 }
-BAD_INPUT = (bad_input.BadInput, access.KubeconfigError, errors.ApiError, TimeoutError, OSError)
 
 
 class Commands(lazy_commands.LazyCommands):
@@ -43,7 +46,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except click.ClickException as error:
         error.show()
         return 2
-    except BAD_INPUT as error:
+    except exit_errors.EXPECTED as error:
         click.echo(f"muster-gateway: {str(error) or type(error).__name__}", err=True)
         return 2
     except (click.Abort, KeyboardInterrupt):

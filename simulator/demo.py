@@ -4,22 +4,30 @@ Needs no file and no network: the fleet has five machine types and one NVL72 rac
 partitions, and two inference pools.
 """
 
+from __future__ import annotations
+
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-import numpy as np
+from scheduler.common import lazy_imports
 
-from scheduler import policies
-from scheduler.model import fabrics, graph_exports
-from scheduler.placement import scoring_policies
-from simulator import scenario
-from simulator.collectives import runtimes
-from simulator.fleet import fleets
-from simulator.report import provenance
-from simulator.trace import samples, synthetic
-from simulator.trace.jobs import Trace
+with lazy_imports.deferred():
+    import numpy as np
+
+    from scheduler import policies
+    from scheduler.model import fabrics, graph_exports
+    from scheduler.placement import scoring_policies
+    from simulator import scenario
+    from simulator.collectives import runtimes
+    from simulator.fleet import fleets
+    from simulator.report import provenance
+    from simulator.trace import samples, synthetic
 
 FLEET = "demo"
 POLICIES = ("muster", "kueue-tas-best-fit", "dra-first-fit")
+if TYPE_CHECKING:
+    from simulator.trace.jobs import Trace
+
 JOBS = 800
 SEEDS = (0, 1, 2)
 RUNTIME = "collectives"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import sys
 import time
@@ -12,14 +11,17 @@ from typing import Any
 
 import click
 
-from dra_driver.conformance import behaviours, cdi_folders, claim_makers, plugin_clients, trials
-from scheduler.common.apiserver import access, client, errors
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    import asyncio
+
+    from dra_driver.conformance import behaviours, cdi_folders, claim_makers, plugin_clients, trials
+    from scheduler.common.apiserver import client
 
 MARKS = {"passed": "ok  ", "failed": "FAIL", "skipped": "skip"}
 UP_S = 60.0
 """A restarted driver is there again by then."""
-
-STOPPING = (LookupError, access.KubeconfigError, errors.ApiError, OSError)
 
 
 @click.command()
@@ -53,7 +55,7 @@ def command(junit: Path | None, **values: Any) -> None:
     """
     try:
         results = asyncio.run(tried(Settings(**values)))
-    except STOPPING as error:
+    except trials.STOPPING as error:
         raise click.ClickException(str(error) or type(error).__name__) from error
     if junit is not None:
         junit.write_bytes(trials.junit(values["driver"], results))

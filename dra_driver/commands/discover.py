@@ -8,14 +8,19 @@ import json
 from pathlib import Path
 
 import click
-import rich.console
-import rich.table
-import rich.tree
 
-from dra_driver.commands import picture
-from dra_driver.device_sharing import mig_instances
-from dra_driver.probe import host, probes, roots
-from scheduler.model import devices, distances, graph_exports, nodes
+from scheduler.common import lazy_imports
+from scheduler.model import devices
+
+with lazy_imports.deferred():
+    import rich.console
+    import rich.table
+    import rich.tree
+
+    from dra_driver.commands import picture
+    from dra_driver.device_sharing import mig_instances
+    from dra_driver.probe import host, probes, roots
+    from scheduler.model import distances, graph_exports, nodes
 
 Place = devices.Gpu | devices.Nic | devices.Accelerator
 

@@ -12,6 +12,10 @@ from xml.etree import ElementTree
 import grpc
 
 from dra_driver.conformance import behaviours
+from scheduler.common.apiserver import access, errors
+
+STOPPING = (LookupError, access.KubeconfigError, errors.ApiError, OSError)
+"""What keeps the trials from starting, and ends in a sentence."""
 
 Verdict = Literal["passed", "failed", "skipped"]
 

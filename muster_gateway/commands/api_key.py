@@ -1,11 +1,17 @@
 """``muster-gateway api-key``."""
 
+from __future__ import annotations
+
 import json
 
 import click
-import pydantic
 
-from muster_gateway.principals import api_keys, trust_documents
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    import pydantic
+
+    from muster_gateway.principals import api_keys, trust_documents
 
 
 @click.command(name="api-key")

@@ -1,11 +1,16 @@
 """``muster-gateway approve``: a person's answer to a ticket where there is no API server."""
 
+from __future__ import annotations
+
 import time
 from pathlib import Path
 
 import click
 
-from muster_gateway.workers import approval_files, approval_objects
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    from muster_gateway.workers import approval_files, approval_objects
 
 
 @click.command()

@@ -9,11 +9,14 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
-import orjson
 
-from muster_gateway.audit import checkpoints, integrations, logs
-from muster_gateway.audit.reviews import proofs, searches, verifications
-from scheduler.common import bad_input
+from scheduler.common import bad_input, lazy_imports
+
+with lazy_imports.deferred():
+    import orjson
+
+    from muster_gateway.audit import checkpoints, integrations, logs
+    from muster_gateway.audit.reviews import proofs, searches, verifications
 
 FIELDS = ("tenant", "rule", "pool", "gang", "pod", "node", "domain", "claim", "endpoint", "status", "reason", "message")
 """Fields of any hook that say something by themselves, in this order."""

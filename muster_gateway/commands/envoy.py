@@ -1,16 +1,23 @@
 """``muster-gateway envoy``: configurations of Envoy, examined and made."""
 
+from __future__ import annotations
+
 import re
 from pathlib import Path
 from typing import Any
 
 import click
-import yaml
 
 from muster_gateway.authorisation import bodies
-from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits
-from muster_gateway.policies import compiled_policies
-from scheduler.common import bad_input, document, options
+from muster_gateway.endpoints import envoy_configs
+from scheduler.common import bad_input, lazy_imports
+
+with lazy_imports.deferred():
+    import yaml
+
+    from muster_gateway.endpoints import envoy_faults, envoy_limits
+    from muster_gateway.policies import compiled_policies
+    from scheduler.common import document, options
 
 WORKERS = (("127.0.0.1", 9460), ("127.0.0.1", 9461))
 """Where `muster-gateway run` answers beside Envoy by default."""

@@ -1,12 +1,17 @@
 """``muster-gateway policy``: a policy is checked before it is installed."""
 
+from __future__ import annotations
+
 import json
 from pathlib import Path
 
 import click
 
 from muster_gateway.commands import policy_manifests
-from muster_gateway.policies import compiled_policies, policy_checks, policy_examples
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    from muster_gateway.policies import compiled_policies, policy_checks, policy_examples
 
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 

@@ -1,13 +1,18 @@
 """``muster-gateway policy manifests``: the policy for pods as objects that the API server applies."""
 
+from __future__ import annotations
+
 from pathlib import Path
 from typing import Any
 
 import click
 import yaml
 
-from muster_gateway.admission import api_server_policies
-from muster_gateway.policies import compiled_policies
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    from muster_gateway.admission import api_server_policies
+    from muster_gateway.policies import compiled_policies
 
 HEADS = {
     "policies": "# Admission policies need Kubernetes 1.36 or later; for older servers write --by webhooks.\n",

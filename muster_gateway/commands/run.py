@@ -1,14 +1,20 @@
 """``muster-gateway run``."""
 
-import asyncio
+from __future__ import annotations
+
 from typing import Any
 
 import click
 
 from muster_gateway.config import Config
-from muster_gateway.workers import keepers
-from scheduler.common import options, tasks
-from scheduler.common.telemetry import logs
+from scheduler.common import lazy_imports, options
+
+with lazy_imports.deferred():
+    import asyncio
+
+    from muster_gateway.workers import keepers
+    from scheduler.common import tasks
+    from scheduler.common.telemetry import logs
 
 
 @click.command(name="run")

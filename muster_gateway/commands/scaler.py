@@ -1,13 +1,20 @@
 """``muster-gateway scaler``."""
 
-import asyncio
+from __future__ import annotations
+
 from typing import Any
 
 import click
 
-from muster_gateway.scaling import scaler_servers, scaler_settings
-from scheduler.common import options, tasks
-from scheduler.common.telemetry import logs
+from muster_gateway.scaling import scaler_settings
+from scheduler.common import lazy_imports, options
+
+with lazy_imports.deferred():
+    import asyncio
+
+    from muster_gateway.scaling import scaler_servers
+    from scheduler.common import tasks
+    from scheduler.common.telemetry import logs
 
 
 @click.command(name="scaler")

@@ -4,12 +4,17 @@ An autoscaler that asks for more gets pods that wait. One that follows each free
 need the room for a moment later. So room counts only once it has lasted.
 """
 
+from __future__ import annotations
+
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Any
 
-from muster_gateway.scaling import scaled_workloads
-from scheduler.common import scheduler_client
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    from muster_gateway.scaling import scaled_workloads
+    from scheduler.common import scheduler_client
 
 STEADY_S = 60.0
 """For how long there has to be room before it counts."""

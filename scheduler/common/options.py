@@ -8,7 +8,11 @@ from typing import Any, Literal, TypeVar, get_args, get_origin
 
 import click
 import pydantic
-import yaml
+
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    import yaml
 
 MAX_FILE = 1024 * 1024
 """Bytes of a settings file."""

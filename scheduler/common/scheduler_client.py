@@ -1,15 +1,21 @@
 """Asks the scheduler: through the API server's proxy, which needs no network path of its own, or at an address."""
 
-import asyncio
+from __future__ import annotations
+
 import contextlib
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import orjson
+from scheduler.common import lazy_imports
 
-from scheduler.common.apiserver import access, client, credentials, errors, paths
+with lazy_imports.deferred():
+    import asyncio
+
+    import orjson
+
+    from scheduler.common.apiserver import access, client, credentials, errors, paths
 
 SERVICE = "muster-system/https:muster-scheduler:webhook"
 """The port on which no client certificate is asked: the API server has none to show."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import datetime
 import json
@@ -13,9 +12,13 @@ from typing import Any
 
 import click
 
-from scheduler.common.apiserver import client
-from scheduler.installation import connections, manifests, observer_findings, removal
-from scheduler.installation.findings import Finding
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():
+    import asyncio
+
+    from scheduler.common.apiserver import client
+    from scheduler.installation import connections, findings, manifests, observer_findings, removal
 
 MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
 SUCCESSION_S = 20.0
@@ -61,10 +64,10 @@ def _asked(kubeconfig: str, question: Callable[[client.Client], Coroutine[Any, A
 @click.option("--json", "as_json", is_flag=True, help="Print JSON for programs.")
 def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificates: Path | None, as_json: bool) -> None:
     """Say whether Muster's parts reach each other, and who serves which node; ends with 1 if something is broken."""
-    findings: list[Finding] = []
+    found: list[findings.Finding] = []
 
-    def report(finding: Finding) -> None:
-        findings.append(finding)
+    def report(finding: findings.Finding) -> None:
+        found.append(finding)
         if not as_json:
             remedy = f"; {finding.remedy}" if finding.remedy else ""
             click.echo(f"{MARKS[finding.verdict]}  {finding.subject:<11} {finding.observation}{remedy}")
@@ -83,8 +86,8 @@ def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificat
 
     _asked(kubeconfig, examine)
     if as_json:
-        click.echo(json.dumps([dataclasses.asdict(finding) for finding in findings], indent=1))
-    if any(finding.verdict == "fail" for finding in findings):
+        click.echo(json.dumps([dataclasses.asdict(finding) for finding in found], indent=1))
+    if any(finding.verdict == "fail" for finding in found):
         sys.exit(1)
 
 

@@ -1,15 +1,20 @@
 """What `doctor` checks in observe mode: that the observer records, and that nothing is left that waits for a scheduler."""
 
-import asyncio
+from __future__ import annotations
+
 import time
 from collections.abc import AsyncIterator, Sequence
 
-from scheduler.common.apiserver import client, errors, paths
+from scheduler.common import lazy_imports
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.installation import connections
-from scheduler.installation.findings import Finding
-from scheduler.model import names, reasons
-from scheduler.objects import kueue
+
+with lazy_imports.deferred():
+    import asyncio
+
+    from scheduler.common.apiserver import client, errors, paths
+    from scheduler.installation import connections, findings
+    from scheduler.model import names, reasons
+    from scheduler.objects import kueue
 
 NAME = "muster-observer"
 """Of the Deployment, and the label `app.kubernetes.io/name` of its pod."""
@@ -47,7 +52,7 @@ async def observers(api: client.Client, namespace: str, start_s: float = 0.0) ->
     return []
 
 
-async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[Finding]:
+async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[findings.Finding]:
     """Check an installation, given its `observers`."""
     yield of_pod(own[0])
     yield _volume(own[0])
@@ -57,40 +62,44 @@ async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterato
         yield connections.unanswered("leftovers", error, api)
         return
     if left:
-        yield Finding("leftovers", "fail", f"no scheduler serves {', '.join(left)}", "run muster-scheduler leave")
+        yield findings.Finding(
+            "leftovers", "fail", f"no scheduler serves {', '.join(left)}", "run muster-scheduler leave"
+        )
     else:
-        yield Finding("leftovers", "ok", "no webhook, gate, taint or admission check of Muster is in the cluster")
+        yield findings.Finding(
+            "leftovers", "ok", "no webhook, gate, taint or admission check of Muster is in the cluster"
+        )
 
 
-def of_pod(pod: JsonObject) -> Finding:
+def of_pod(pod: JsonObject) -> findings.Finding:
     """Return whether the observer records, or why not."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     conditions = {each["type"]: each for each in status.get("conditions") or ()}
     if (conditions.get("Ready") or {}).get("status") == "True":
-        return Finding("observer", "ok", f"{name} is recording")
+        return findings.Finding("observer", "ok", f"{name} is recording")
     if (scheduled := conditions.get("PodScheduled") or {}).get("status") == "False":
         remedy = "see record.storageClass, scheduler.nodeSelector and scheduler.tolerations in the chart's values"
-        return Finding("observer", "fail", f"{name} has no node: {scheduled.get('message', '')}", remedy)
+        return findings.Finding("observer", "fail", f"{name} has no node: {scheduled.get('message', '')}", remedy)
     logs = f"kubectl -n {pod['metadata']['namespace']} logs {name}"
     for container in status.get("containerStatuses") or ():
         state = container.get("state") or {}
         if ended := state.get("terminated") or (container.get("lastState") or {}).get("terminated"):
             last_lines = (ended.get("message") or ended.get("reason") or "").strip().splitlines()[-1:]
-            return Finding("observer", "fail", f"{name} has exited: {''.join(last_lines)}", logs)
+            return findings.Finding("observer", "fail", f"{name} has exited: {''.join(last_lines)}", logs)
         if waiting := state.get("waiting"):
             why = f"{waiting.get('reason', '')} {waiting.get('message', '')}".strip()
-            return Finding(
+            return findings.Finding(
                 "observer", "fail", f"{name} has not started: {why}", logs.replace("logs", "describe pod", 1)
             )
-    return Finding("observer", "fail", f"{name} is not ready", logs)
+    return findings.Finding("observer", "fail", f"{name} is not ready", logs)
 
 
-def _volume(pod: JsonObject) -> Finding:
+def _volume(pod: JsonObject) -> findings.Finding:
     volumes = (volume for volume in pod["spec"].get("volumes") or () if volume["name"] == "record")
     if claim := next((volume.get("persistentVolumeClaim") for volume in volumes), None):
-        return Finding("record", "ok", f"in the PersistentVolumeClaim {claim['claimName']}")
+        return findings.Finding("record", "ok", f"in the PersistentVolumeClaim {claim['claimName']}")
     remedy = "set record.storageClass or record.existingClaim, or keep a copy: kubectl muster report --save FOLDER"
-    return Finding("record", "warn", "in an emptyDir, which is lost with the pod", remedy)
+    return findings.Finding("record", "warn", "in an emptyDir, which is lost with the pod", remedy)
 
 
 async def _leftovers(api: client.Client) -> AsyncIterator[str]:

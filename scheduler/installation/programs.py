@@ -40,8 +40,10 @@ def completion() -> int | None:
 
 
 def _run(program: str, module: str, extra: str) -> int | None:
-    try:
-        main = importlib.import_module(module).main
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(encoding="utf-8")  # as kubectl writes, whatever the locale: names may have any letter
+    try:  # a command imports most of what it needs only when it runs
+        result: int | None = importlib.import_module(module).main()
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] in OWN:
             raise
@@ -51,7 +53,4 @@ def _run(program: str, module: str, extra: str) -> int | None:
             file=sys.stderr,
         )
         return 3
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(encoding="utf-8")  # as kubectl writes, whatever the locale: names may have any letter
-    result: int | None = main()
     return result

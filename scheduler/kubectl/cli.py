@@ -4,11 +4,11 @@ Exit codes: 0 done; 1 it failed; 2 it was called wrongly; 3 the scheduler can't 
 5 ``whatif``: it would not fit.
 """
 
-import asyncio
+from __future__ import annotations
+
 import contextlib
 import io
 import sys
-import webbrowser
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
@@ -16,20 +16,26 @@ from typing import Any, BinaryIO
 from urllib import parse
 
 import click
-import orjson
-import yaml
 
-from scheduler.common import bad_input, scheduler_client
-from scheduler.common.apiserver import access, client, errors, priorities
-from scheduler.kubectl import agent_tools, approvals, records, tables, views
+from scheduler.common import bad_input, lazy_imports, scheduler_client
+from scheduler.common.apiserver import priorities
 from scheduler.kubectl.assess import options
+
+with lazy_imports.deferred():
+    import asyncio
+    import webbrowser
+
+    import orjson
+    import yaml
+
+    from scheduler.common import exit_errors
+    from scheduler.common.apiserver import client, errors
+    from scheduler.kubectl import agent_tools, approvals, records, tables, views
 
 FAILED, UNREACHABLE, MISSING, NO_ROOM = 1, 3, 4, 5
 
 STARTS = {"now": 0, "later": 3, "never": 4}
 """Exit codes of ``whatif --replicas``."""
-
-UNANSWERED = (access.KubeconfigError, *errors.UNANSWERED)
 
 MAX_MANIFEST = 1024 * 1024
 
@@ -41,7 +47,7 @@ FORMATS: Mapping[str, Callable[[scheduler_client.Answer], str]] = {
 }
 
 Command = Callable[..., Any]
-Fallback = Callable[[client.Client], Awaitable[scheduler_client.Answer]]
+Fallback = Callable[["client.Client"], Awaitable[scheduler_client.Answer]]
 
 
 def common(command: Command) -> Command:
@@ -443,7 +449,7 @@ def report(folder: Path | None, save: Path | None, **values: Any) -> None:
 def mcp(**values: Any) -> None:
     """Give agents these answers as tools: a server of the Model Context Protocol on standard input and output."""
     call = Call(values)
-    problems = (*UNANSWERED, scheduler_client.Unreachable, scheduler_client.Refused, errors.ApiError)
+    problems = (*exit_errors.UNANSWERED, scheduler_client.Unreachable, scheduler_client.Refused, errors.ApiError)
     server = agent_tools.Server(call.ask, call.namespace, problems)
     server.serve(sys.stdin.buffer, sys.stdout.buffer)
 
@@ -469,7 +475,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _fail(error, MISSING if error.missing else FAILED)
     except errors.ApiError as error:
         return _fail(f"API server: {error}", FAILED)
-    except UNANSWERED as error:
+    except exit_errors.UNANSWERED as error:
         return _fail(error or type(error).__name__, FAILED)
     return code if isinstance(code, int) else 0
 

@@ -1,6 +1,7 @@
 """The command ``muster-scheduler``."""
 
-import asyncio
+from __future__ import annotations
+
 import functools
 import sys
 from collections.abc import Callable, Sequence
@@ -8,15 +9,18 @@ from typing import Any
 
 import click
 
-from scheduler.common import bad_input, options
-from scheduler.common.apiserver import access, errors
-from scheduler.common.telemetry import logs
+from scheduler.common import lazy_imports, options
 from scheduler.installation import commands
-from scheduler.observer import observer_config, observers
-from scheduler.service import app, config
+from scheduler.observer import observer_config
+from scheduler.service import config
 
-STOPPING = (bad_input.BadInput, access.KubeconfigError, errors.ApiError, TimeoutError, OSError)
-"""What keeps the scheduler from working, reported in a sentence; anything else is a defect and keeps its traceback."""
+with lazy_imports.deferred():
+    import asyncio
+
+    from scheduler.common import exit_errors
+    from scheduler.common.telemetry import logs
+    from scheduler.observer import observers
+    from scheduler.service import app
 
 
 def settings(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -64,11 +68,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (click.Abort, KeyboardInterrupt):
         return 130
     except ExceptionGroup as raised:
-        known, defects = raised.split(STOPPING)
+        known, defects = raised.split(exit_errors.EXPECTED)
         if defects is not None:
             raise defects from None
         return _report(known.exceptions if known else ())
-    except STOPPING as error:
+    except exit_errors.EXPECTED as error:
         return _report((error,))
     return 0
 

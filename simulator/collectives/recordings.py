@@ -4,17 +4,22 @@ A run time of a trace belongs to the machines that wrote it down. So a job takes
 fleet, and two fleets can be compared.
 """
 
+from __future__ import annotations
+
 import functools
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-import numpy as np
+from scheduler.common import lazy_imports
 
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
-from scheduler.placement import bandwidths
-from scheduler.snapshot import shapes, subsets, topologies
-from simulator.trace import jobs
+with lazy_imports.deferred():
+    import numpy as np
+
+    from scheduler.model import nodes
+    from scheduler.model.machine_models import catalog
+    from scheduler.placement import bandwidths
+    from scheduler.snapshot import shapes, subsets, topologies
+    from simulator.trace import jobs
 
 DEFAULT = "hgx-h100"
 """Where neither the trace nor the user names a machine."""

@@ -1,5 +1,7 @@
 """``muster-sim compare``: several policies on the same scenarios."""
 
+from __future__ import annotations
+
 import contextlib
 import tempfile
 from collections.abc import Callable, Sequence
@@ -9,12 +11,16 @@ from typing import Any
 
 import click
 
-from scheduler.placement import scoring_policies
-from simulator import compare, scenario, workers
-from simulator.commands import console, inputs, replay
-from simulator.planning import demands
-from simulator.report import figures, provenance, results, sheet, story
-from simulator.report.sheets import comparison_sheets, run_sheets
+from scheduler.common import lazy_imports
+from simulator.commands import console, inputs
+
+with lazy_imports.deferred():
+    from scheduler.placement import scoring_policies
+    from simulator import compare, scenario, workers
+    from simulator.commands import replay
+    from simulator.planning import demands
+    from simulator.report import figures, provenance, results, sheet, story
+    from simulator.report.sheets import comparison_sheets, run_sheets
 
 
 @click.command()
@@ -156,7 +162,7 @@ class PolicyDifference:
     divergence: compare.Divergence | None = field(default=None)
 
     @classmethod
-    def of(cls, made: compare.Comparison, other: str, logs: Path) -> "PolicyDifference":
+    def of(cls, made: compare.Comparison, other: str, logs: Path) -> PolicyDifference:
         """Compare the runs and the logs of the first seed."""
         first = made.policies[0]
         a, b = made.runs[first].outcome, made.runs[other].outcome

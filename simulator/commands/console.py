@@ -1,5 +1,7 @@
 """What the commands share: which errors are the user's, the terminal, and JSON on stdout."""
 
+from __future__ import annotations
+
 import json
 import sys
 from collections.abc import Iterable
@@ -8,10 +10,15 @@ from typing import Any, NoReturn
 import click
 import pydantic
 import yaml
-from rich.console import Console
 
+from scheduler.common import lazy_imports
 from simulator import workers
-from simulator.report import calls, sheet, tables
+from simulator.report import calls
+
+with lazy_imports.deferred():
+    import rich.console
+
+    from simulator.report import sheet, tables
 
 BAD_INPUT = (ValueError, OSError, pydantic.ValidationError, yaml.YAMLError)
 """Errors that input causes. Readers raise subclasses of ValueError with file, line and field in the message;
@@ -57,14 +64,14 @@ def call() -> calls.Call:
     return own if isinstance(own, calls.Call) else calls.Call()
 
 
-def terminal() -> Console:
+def terminal() -> rich.console.Console:
     """Return the console for tables on stdout; a pipe gets at least 100 columns and no colour."""
-    return Console(width=None if sys.stdout.isatty() else 100, highlight=False)
+    return rich.console.Console(width=None if sys.stdout.isatty() else 100, highlight=False)
 
 
-def progress() -> Console:
+def progress() -> rich.console.Console:
     """Return the console for people on stderr; nothing is written there when it is no terminal."""
-    return Console(stderr=True, quiet=not sys.stderr.isatty())
+    return rich.console.Console(stderr=True, quiet=not sys.stderr.isatty())
 
 
 def show(sheets: Iterable[sheet.Sheet]) -> None:

@@ -1,15 +1,22 @@
 """``muster-sim demo``: needs nothing, shows everything."""
 
+from __future__ import annotations
+
 import contextlib
 import tempfile
 from pathlib import Path
 
 import click
 
-from simulator import demo, scenario, workers
-from simulator.commands import compare, console, replay
-from simulator.report import results
-from simulator.report.sheets import fleet_sheets
+from scheduler.common import lazy_imports
+from simulator import demo
+from simulator.commands import console
+
+with lazy_imports.deferred():
+    from simulator import scenario, workers
+    from simulator.commands import compare, replay
+    from simulator.report import results
+    from simulator.report.sheets import fleet_sheets
 
 
 @click.command()

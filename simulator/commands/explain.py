@@ -1,18 +1,24 @@
 """``muster-sim explain``: one job's decision in full."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from typing import Any
 
 import click
-import numpy as np
 
-from scheduler.gang import effects
-from scheduler.messages import refusal_messages
-from scheduler.placement import explanations, placements
-from scheduler.snapshot import snapshots
-from simulator import replay
+from scheduler.common import lazy_imports
 from simulator.commands import console, inputs
-from simulator.report import sheet, units
+
+with lazy_imports.deferred():
+    import numpy as np
+
+    from scheduler.gang import effects
+    from scheduler.messages import refusal_messages
+    from scheduler.placement import explanations, placements
+    from scheduler.snapshot import snapshots
+    from simulator import replay
+    from simulator.report import sheet, units
 
 TERMS = (
     "Score terms are integers, lower is better. Those of a lone pod are weighed and add up to its score (nano-GPU for the "

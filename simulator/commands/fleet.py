@@ -1,15 +1,20 @@
 """``muster-sim fleet``: show, tree, export, validate."""
 
+from __future__ import annotations
+
 from collections import Counter
 from pathlib import Path
 
 import click
 
-from scheduler.model import fabrics, graph_exports
-from simulator import whole_files
+from scheduler.common import lazy_imports
 from simulator.commands import console
-from simulator.fleet import export, fleets
-from simulator.report.sheets import fleet_sheets
+
+with lazy_imports.deferred():
+    from scheduler.model import fabrics, graph_exports
+    from simulator import whole_files
+    from simulator.fleet import export, fleets
+    from simulator.report.sheets import fleet_sheets
 
 source = click.argument("fleet")
 rack_nodes = click.option(

@@ -1,5 +1,7 @@
 """Options that replay, compare and explain share, and the scenario that they make."""
 
+from __future__ import annotations
+
 import collections
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -7,23 +9,28 @@ from pathlib import Path
 from typing import Any, get_args
 
 import click
-import numpy as np
 
-from scheduler import policies
-from scheduler.common import document
-from scheduler.gang import queue_config
-from scheduler.model import fabrics, graph_exports
+from scheduler.common import lazy_imports
 from scheduler.model.machine_models import catalog
-from scheduler.placement import scoring_policies
-from scheduler.placement.pricing import targets
 from scheduler.service import config
-from simulator import faults, scenario, settings
-from simulator.collectives import recordings, runtimes
-from simulator.commands import console
-from simulator.fleet import fleets, machines
-from simulator.planning import demands
-from simulator.report import provenance
-from simulator.trace import column_maps, content, jobs, pods, samples, summary, synthetic, traces, workloads
+from simulator.collectives import recordings
+
+with lazy_imports.deferred():
+    import numpy as np
+
+    from scheduler import policies
+    from scheduler.common import document
+    from scheduler.gang import queue_config
+    from scheduler.model import fabrics, graph_exports
+    from scheduler.placement import scoring_policies
+    from scheduler.placement.pricing import targets
+    from simulator import faults, scenario, settings
+    from simulator.collectives import runtimes
+    from simulator.commands import console
+    from simulator.fleet import fleets, machines
+    from simulator.planning import demands
+    from simulator.report import provenance
+    from simulator.trace import column_maps, content, jobs, pods, samples, summary, synthetic, traces, workloads
 
 YAML = (".yaml", ".yml")
 
@@ -226,11 +233,11 @@ def is_workload(path: Path) -> bool:
 
 
 def trace_options(
-    columns: Sequence[str], processors_per_gpu: int, any_gpu_model: bool, size: pods.PodSize = pods.DEFAULT
+    columns: Sequence[str], processors_per_gpu: int, any_gpu_model: bool, size: pods.PodSize | None = None
 ) -> traces.Options:
     """Return how a trace is read, as the options of `TABLES` say."""
     chosen = column_maps.parse(columns)
-    return traces.Options(size, processors_per_gpu, columns=chosen, any_gpu_model=any_gpu_model)
+    return traces.Options(size or pods.DEFAULT, processors_per_gpu, columns=chosen, any_gpu_model=any_gpu_model)
 
 
 def read(given: Arguments) -> Inputs:

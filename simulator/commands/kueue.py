@@ -1,5 +1,7 @@
 """``muster-sim kueue``: who gets quota in which order, by Kueue's rules."""
 
+from __future__ import annotations
+
 import math
 from collections.abc import Iterator
 from pathlib import Path
@@ -7,13 +9,16 @@ from typing import Any
 
 import click
 
-from scheduler.messages import refusal_messages
-from simulator import scenario
+from scheduler.common import lazy_imports
 from simulator.commands import console
-from simulator.fleet import fleets
-from simulator.planning.kueue import admissions, device_places, documents, fleet_levels, objects, timelines
-from simulator.report import sheet, units
-from simulator.trace import cell_values
+
+with lazy_imports.deferred():
+    from scheduler.messages import refusal_messages
+    from simulator import scenario
+    from simulator.fleet import fleets
+    from simulator.planning.kueue import admissions, device_places, documents, fleet_levels, objects, timelines
+    from simulator.report import sheet, units
+    from simulator.trace import cell_values
 
 GIB = 1 << 30
 

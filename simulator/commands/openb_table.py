@@ -1,16 +1,22 @@
 """``muster-sim openb-table``: the published packing experiment, run here, beside its published results."""
 
+from __future__ import annotations
+
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import click
 
-from scheduler import policies
-from simulator import scenario
-from simulator.commands import console, replay
-from simulator.packing_study import inflation, published_results, studies
-from simulator.report import provenance
+from scheduler.common import lazy_imports
+from simulator.commands import console
+
+with lazy_imports.deferred():
+    from scheduler import policies
+    from simulator import scenario
+    from simulator.commands import replay
+    from simulator.packing_study import inflation, published_results, studies
+    from simulator.report import provenance
 
 OURS = ("random", "dot-product", "clustering", "packing", "best-fit", "fgd", "muster")
 

@@ -1,5 +1,7 @@
 """``muster-sim plan``: cases side by side, and how much reaches a goal."""
 
+from __future__ import annotations
+
 import collections
 import functools
 import re
@@ -9,32 +11,38 @@ from pathlib import Path
 from typing import Any
 
 import click
-import numpy as np
 
-from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.model import fabrics
-from simulator import faults, scenario, settings, whole_files, workers
-from simulator.collectives import runtimes
-from simulator.commands import console, inputs, replay, slow_paths
-from simulator.fleet import fleets
-from simulator.planning import (
-    calibrations,
-    cases,
-    demands,
-    goals,
-    machine_terms,
-    mixes,
-    plan_answers,
-    plan_documents,
-    plan_pages,
-    purchases,
-    quota_proposals,
-    searches,
-    tables,
-)
-from simulator.report import page, results, sheet, units
-from simulator.trace import cell_values, jobs, pods, samples, synthetic, traces
+from scheduler.common import lazy_imports
+from simulator import workers
+from simulator.commands import console, inputs
+
+with lazy_imports.deferred():
+    import numpy as np
+
+    from scheduler import policies
+    from scheduler.gang import queue_config
+    from scheduler.model import fabrics
+    from simulator import faults, scenario, settings, whole_files
+    from simulator.collectives import runtimes
+    from simulator.commands import replay, slow_paths
+    from simulator.fleet import fleets
+    from simulator.planning import (
+        calibrations,
+        cases,
+        demands,
+        goals,
+        machine_terms,
+        mixes,
+        plan_answers,
+        plan_documents,
+        plan_pages,
+        purchases,
+        quota_proposals,
+        searches,
+        tables,
+    )
+    from simulator.report import page, results, sheet, units
+    from simulator.trace import cell_values, jobs, pods, samples, synthetic, traces
 
 DAYS_A_MONTH = 30.44
 
@@ -150,7 +158,7 @@ def write(
     folder: Path,
     question: plan_pages.Question,
     answered: tuple[list[str], sheet.Sheet, dict[str, Any]],
-    running: "Running",
+    running: Running,
 ) -> None:
     """Write the page, and its figures for programs."""
     sentences, table, result = answered
@@ -249,7 +257,7 @@ class Measuring:
     columns: Sequence[cases.Case]
     price: float
     ready: dict[int, cases.Ready]
-    extras: tables.Extras = tables.Extras()
+    extras: tables.Extras = field(default_factory=lambda: tables.Extras())
 
     def __call__(self, item: tuple[int, int], stopped: workers.Stopped) -> dict[str, float] | None:
         """Return the figures of a case, by number, and a seed."""

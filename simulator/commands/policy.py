@@ -1,11 +1,16 @@
 """``muster-sim policy``: list, show, validate."""
 
+from __future__ import annotations
+
 import click
 
-from scheduler import policies
-from scheduler.placement import scoring_policies
+from scheduler.common import lazy_imports
 from simulator.commands import console
-from simulator.report import sheet
+
+with lazy_imports.deferred():
+    from scheduler import policies
+    from scheduler.placement import scoring_policies
+    from simulator.report import sheet
 
 
 @click.group()

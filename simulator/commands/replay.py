@@ -1,5 +1,7 @@
 """``muster-sim replay``: one trace, one fleet, one policy."""
 
+from __future__ import annotations
+
 import contextlib
 import sys
 import time
@@ -7,12 +9,17 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import click
-from rich.progress import BarColumn, Progress, TextColumn
 
-from simulator import pieces, scenario, whole_files
-from simulator.commands import audit, console, inputs, slow_paths
-from simulator.report import provenance, results, sheet, story, units
-from simulator.report.sheets import run_sheets
+from scheduler.common import lazy_imports
+from simulator.commands import console, inputs
+
+with lazy_imports.deferred():
+    import rich.progress
+
+    from simulator import pieces, scenario, whole_files
+    from simulator.commands import audit, slow_paths
+    from simulator.report import provenance, results, sheet, story, units
+    from simulator.report.sheets import run_sheets
 
 AUTO_JOBS = 100_000
 
@@ -136,8 +143,12 @@ def progress(title: str, noun: str = "jobs") -> Iterator[pieces.Progress]:
     if not sys.stderr.isatty():
         yield _speaking(title, noun)
         return
-    columns = (TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[said]}"))
-    with Progress(*columns, console=console.progress(), transient=True) as shown:
+    columns = (
+        rich.progress.TextColumn("{task.description}"),
+        rich.progress.BarColumn(),
+        rich.progress.TextColumn("{task.fields[said]}"),
+    )
+    with rich.progress.Progress(*columns, console=console.progress(), transient=True) as shown:
         task = shown.add_task(title, total=None, said="")
 
         def step(done: int, jobs: int) -> None:

@@ -1,19 +1,25 @@
 """``muster-sim trace``: summary, convert, generate."""
 
+from __future__ import annotations
+
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
-import numpy as np
 
-from simulator import whole_files
+from scheduler.common import lazy_imports
 from simulator.commands import console, inputs
-from simulator.fleet import fleets
-from simulator.report.sheets import trace_sheets
-from simulator.trace import column_maps, jobs, samples, summary, synthetic, traces
-from simulator.trace.formats import muster_columns
+
+with lazy_imports.deferred():
+    import numpy as np
+
+    from simulator import whole_files
+    from simulator.fleet import fleets
+    from simulator.report.sheets import trace_sheets
+    from simulator.trace import column_maps, jobs, samples, summary, synthetic, traces
+    from simulator.trace.formats import muster_columns
 
 file = click.argument("file", type=click.Path(path_type=Path))
 SUFFIXES = (".csv", ".parquet")

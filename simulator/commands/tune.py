@@ -1,18 +1,25 @@
 """``muster-sim tune``: the queue rule, patience and policy weights that suit a trace."""
 
+from __future__ import annotations
+
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
-import yaml
 
-from scheduler.service import config
-from simulator import scenario, whole_files, workers
-from simulator.commands import console, inputs, plan, replay, slow_paths
-from simulator.fleet import fleets
-from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
-from simulator.report import sheet, units
+from scheduler.common import lazy_imports
+from simulator.commands import console, inputs, plan
+
+with lazy_imports.deferred():
+    import yaml
+
+    from scheduler.service import config
+    from simulator import scenario, whole_files, workers
+    from simulator.commands import replay, slow_paths
+    from simulator.fleet import fleets
+    from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
+    from simulator.report import sheet, units
 
 
 @click.command()

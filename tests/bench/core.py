@@ -1,6 +1,8 @@
 """Speed and memory of the core."""
 
 import functools
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -35,6 +37,21 @@ def openb_run(given: Path | None) -> tuple[float, str]:
     seconds = clock.best_of(lambda: made.run(42), rounds=15, warm=2)
     own = clock.processor_of(lambda: made.run(42))
     return seconds, f"{len(made.run(42).node)} submissions, default workload; processor time {own:.3f} s"
+
+
+def slowest_help() -> tuple[float, str]:
+    """Return the time of the slowest ``--help``, of those commands of each program that import most."""
+    calls = (
+        *("muster-scheduler run", "muster-dra-driver run", "muster-dra-driver", "muster-gateway scaler"),
+        *("muster-sim tune", "muster-sim compare", "kubectl-muster whatif"),
+    )
+
+    def seconds(call: str) -> float:
+        program, *arguments = call.split()
+        argv = [str(Path(sys.executable).with_name(program)), *arguments, "--help"]
+        return clock.best_of(lambda: subprocess.run(argv, capture_output=True, check=True), rounds=5, warm=1)
+
+    return max((seconds(call), call) for call in calls)
 
 
 def half_full(seed: int = 7) -> snapshots.Snapshot:
@@ -167,3 +184,4 @@ def measurements(given: Path | None) -> Iterator[tuple[str, figure.Measurement]]
     yield "million jobs, peak memory: one in a hundred of an odd size", functools.partial(million.peak_gib, odd=True)
     for queue in ("quick", "skip"):
         yield f"tune on 5000 real jobs: from the queue {queue}", functools.partial(tuning.seconds, given, queue)
+    yield "--help of any program", slowest_help

@@ -17,6 +17,25 @@ from scheduler.installation import programs
 sys.exit(programs.{function}())
 """
 
+HELP = """
+import importlib, sys
+import click
+def show(command, context):
+    command.get_help(context)
+    for name in command.list_commands(context) if isinstance(command, click.Group) else ():
+        child = command.get_command(context, name)
+        show(child, click.Context(child, context, name))
+module = importlib.import_module({module!r})
+group = getattr(module, "group", module.main)
+show(group, click.Context(group))
+print(*sys.modules)
+"""
+
+HEAVY = {
+    *("aiohttp", "asyncio", "cryptography", "grpc", "matplotlib", "networkx", "numba", "numpy", "polars", "rich"),
+    *("prometheus_client", "scipy", "starlette", "structlog", "scheduler.gang", "scheduler.model.requests"),
+}
+
 WRITES = """
 import sys, types
 sys.modules["scheduler.kubectl.cli"] = types.SimpleNamespace(main=lambda: print("gr\\u00f6\\u00dfer"))
@@ -26,21 +45,33 @@ sys.exit(programs.plugin())
 
 
 @pytest.mark.parametrize(
-    ("function", "program", "package", "extra"),
+    ("function", "call", "package", "extra"),
     [
-        ("simulator", "muster-sim", "rich", "sim"),
+        ("simulator", "muster-sim policy list", "rich", "sim"),
         ("gateway", "muster-gateway", "click", "gateway"),
-        ("driver", "muster-dra-driver", "grpc", "driver"),
-        ("service", "muster-scheduler", "starlette", "scheduler"),
+        ("driver", "muster-dra-driver run --node-name=a", "grpc", "driver"),
+        ("service", "muster-scheduler run", "starlette", "scheduler"),
         ("plugin", "kubectl-muster", "click", "kubectl"),
     ],
 )
-def test_a_command_without_its_extra_says_which_one_to_install(function, program, package, extra):
+def test_a_command_without_its_extra_says_which_one_to_install(function, call, package, extra):
+    program, *arguments = call.split()
     text = BLOCKED.format(package=package, function=function)
-    done = subprocess.run([sys.executable, "-c", text], capture_output=True, text=True, check=False)
+    done = subprocess.run([sys.executable, "-c", text, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 3
     assert done.stderr == (
         f"{program}: the package {package} is not installed; run: pip install 'muster-scheduler[{extra}]'\n"
+    )
+
+
+@pytest.mark.parametrize(
+    "package", ["scheduler.service", "scheduler.kubectl", "dra_driver", "muster_gateway", "simulator"]
+)
+def test_the_help_of_every_command_loads_nothing_heavy(package):
+    text = HELP.format(module=f"{package}.cli")
+    loaded = subprocess.run([sys.executable, "-c", text], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
+    assert not HEAVY.intersection(loaded), (
+        "import it under lazy_imports.deferred(); python -X importtime shows who does"
     )
 
 

@@ -1,13 +1,18 @@
 """The options of ``kubectl muster assess``. The engine is imported when the command runs, so that help stays quick."""
 
+from __future__ import annotations
+
 import sys
 from pathlib import Path
 from typing import Any
 
 import click
 
-from scheduler.common import bad_input, scheduler_client
-from scheduler.kubectl import tables
+from scheduler.common import bad_input, lazy_imports
+
+with lazy_imports.deferred():
+    from scheduler.common import scheduler_client
+    from scheduler.kubectl import tables
 
 WRITTEN = click.Path(dir_okay=False, writable=True, path_type=Path)
 
