@@ -40,41 +40,54 @@ Metrics = Mapping[tuple[str, Labels], float]
 
 @dataclass(slots=True, eq=False)
 class Product:
-    """Muster beside the control plane of one cluster."""
+    """One replica of Muster beside the control plane of one cluster; `name` is that of its process."""
 
     site: sites.Site
     api: client.Client
+    name: str = NAME
 
     @classmethod
     async def install(cls, made: clusters.Cluster, api: client.Client) -> "Product":
         """Apply what users apply, but for the webhooks and the rule that owns the devices."""
         site = sites.of(made, NOBODY)
         classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
-        objects = [obj for name in ("namespace.yaml", "crd.yaml", "rbac.yaml") for obj in sites.manifest(name)]
+        files = ("namespace.yaml", "crd.yaml", "rbac.yaml", "extended-resources.yaml")
+        objects = [obj for name in files for obj in sites.manifest(name)]
         await manifests.apply(api, [*objects, *classes])
         return cls(site, api)
 
     async def on(self) -> float:
         """Run Muster and have kube-scheduler ask it; return the seconds from the start of its process until it leads."""
-        await manifests.apply(self.api, self._rules())
-        home, argv = self.site.home, self.site.argv()
-        began = time.monotonic()
-        home.parts.start(NAME, argv, COMPILED, self._leads, SYNC_S, sites.ROOT)
-        sync_s = time.monotonic() - began
+        await self.register()
+        sync_s = self.start()
         self.site.schedule()
         return sync_s
 
     async def off(self) -> None:
         """Leave kube-scheduler alone with its own allocation."""
-        self.site.stop_muster()
-        for rule in self._rules():
-            await self.api.delete(f"/apis/{rule['apiVersion']}/{rule['kind'].lower()}s/{rule['metadata']['name']}")
+        await self.remove()
         self.schedule_alone()
+
+    async def register(self) -> None:
+        """Apply the ownership rule, and point the webhooks at this replica."""
+        await manifests.apply(self.api, self._rules())
+
+    def start(self, standby: bool = False) -> float:
+        """Start the process, and return the seconds until it leads, or is ready as a standby."""
+        argv, began = self.site.argv("--identity", self.name), time.monotonic()
+        ready = self.site.ready if standby else self.leads
+        self.site.home.parts.start(self.name, argv, COMPILED, ready, SYNC_S, sites.ROOT)
+        return time.monotonic() - began
+
+    async def remove(self) -> None:
+        """Stop the process, and delete the webhooks and the ownership rule."""
+        self.site.home.parts.stop(self.name)
+        await manifests.delete(self.api, self._rules())
 
     @contextlib.asynccontextmanager
     async def idle(self) -> AsyncIterator[None]:
         """Cost the control plane what Muster does, without its process: webhooks, extender, a watch of all pods."""
-        await manifests.apply(self.api, self._rules())
+        await self.register()
         self.site.schedule()
         dropping = asyncio.create_task(_drop_pods(self.api))
         try:
@@ -88,7 +101,7 @@ class Product:
     @property
     def part(self) -> process.Process:
         """Return the program, while it is on."""
-        return self.site.home.parts.parts[NAME]
+        return self.site.home.parts.parts[self.name]
 
     def watched(self) -> psutil.Process:
         return psutil.Process(self.part.pid)
@@ -119,7 +132,7 @@ class Product:
         hooks = webhooks.by_url(sites.manifest("webhook.yaml"), self.site.webhook_port, authority)
         return [*hooks, *(sites.manifest("ownership.yaml") if self.site.tainted else ())]
 
-    def _leads(self) -> bool:
+    def leads(self) -> bool:
         return self.site.ready() and self.metrics()["muster_leader", ()] == 1.0
 
 

@@ -50,18 +50,22 @@ def start(
 
     `settings` replace fields of its configuration.
     """
+    return controller.start(home, program(Devices(device_class, resource), frameworks, settings or {}))
+
+
+def program(devices: Devices, frameworks: Sequence[str], settings: Mapping[str, Any]) -> controller.Controller:
+    """Return what `start` starts, for callers that have an event loop already."""
     unknown = set(frameworks) - set(FRAMEWORKS)
     if unknown:
         raise LookupError(f"Kueue's integrations {sorted(unknown)} are not set up here; known: {sorted(FRAMEWORKS)}")
-    wanted = controller.Controller(
+    return controller.Controller(
         "kueue",
-        functools.partial(_config, Devices(device_class, resource), tuple(frameworks), settings or {}),
+        functools.partial(_config, devices, tuple(frameworks), settings),
         PROBE,
         ("metadata", "finalizers"),
         choose=functools.partial(_chosen, frameworks),
         wrap=_with_own_etc,
     )
-    return controller.start(home, wanted)
 
 
 def _config(

@@ -91,6 +91,21 @@ async def apply(api: client.Client, objects: Sequence[JsonDict]) -> list[JsonDic
     return kept + [await api.apply(await paths.of(obj), obj, MANAGER) for obj in rest]
 
 
+async def delete(api: client.Client, objects: Sequence[JsonDict], deadline_s: float = 30.0) -> None:
+    """Delete the objects, the last first, and wait until each is gone; a missing one is no error."""
+    paths = Paths(api)
+    for obj in reversed(objects):
+        path = await paths.of(obj)
+        try:
+            await api.delete(path)
+            async with asyncio.timeout(patient(deadline_s)):
+                while await api.get(path):
+                    await asyncio.sleep(0.1)
+        except errors.ApiError as error:
+            if not error.missing:
+                raise
+
+
 async def established(api: client.Client, names: Iterable[str], deadline_s: float = 30.0) -> None:
     """Wait until the server serves the custom resources."""
     for name in names:
