@@ -21,7 +21,7 @@ BASE ?= main
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
+.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests clean
 .PHONY: stages stage-lint stage-arch stage-types stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
@@ -171,7 +171,7 @@ types: $(STAMP) ## strict types
 arch: $(STAMP) ## import contracts
 	$(BIN)/lint-imports --no-cache
 
-bench: bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway ## all benchmarks
+bench: bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn ## all benchmarks, which takes hours
 
 bench-openb: $(STAMP) ## the published packing experiment and our policy beside it; writes build/bench/openb.json
 	$(BIN)/python -m tests.bench openb --check
@@ -187,6 +187,12 @@ bench-core: $(STAMP) ## speed and memory of the core; writes build/bench/core.js
 
 bench-live: $(STAMP) ## Muster beside stock kube-scheduler, on real control planes; writes build/bench/live.json
 	$(BIN)/python -m tests.bench live --check
+
+bench-rivals: $(STAMP) ## Muster beside the real Kueue, native gangs and Volcano; writes build/bench/rivals.json
+	$(BIN)/python -m tests.bench rivals --check
+
+bench-churn: $(STAMP) ## the scheduler's memory over an hour of gangs and nodes that come and go; writes build/bench/churn.json
+	$(BIN)/python -m tests.bench churn --check
 
 bench-full: $(STAMP) ## start and memory of the scheduler among 150,000 pods; writes build/bench/full.json
 	$(BIN)/python -m tests.bench full --check

@@ -1,10 +1,12 @@
 """Run one benchmark: print a table, write ``build/bench/NAME.json``."""
 
+import dataclasses
 import itertools
 import json
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
+from typing import Any
 
 import click
 from rich import console
@@ -13,10 +15,11 @@ from simulator import whole_files
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
 from tests.bench import assess, core, figure, forecasts, gangs, host, openb, room
-from tests.bench.cluster import full_clusters, live, stock
+from tests.bench.cluster import churn, full_clusters, live, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
 from tests.bench.queues import waits
+from tests.bench.rivals import contest, contestants, results, rows
 from tests.testbed import versions
 
 OUT = Path("build/bench")
@@ -132,6 +135,58 @@ def run_live(version: str, nodes: str | None, rounds: int, unclaimed: bool, ship
         finish("live", figures, check, parts=made.parts(), runs=made.as_json())
 
 
+@bench.command("rivals")
+@click.option("--rounds", type=click.IntRange(1), default=contest.ROUNDS, show_default=True, help="Of each row.")
+@click.option(
+    "--nodes", type=click.IntRange(rows.STEP), default=rows.NODES, show_default=True, help="The gangs shrink with it."
+)
+@click.option(
+    "--contestant",
+    "contestant_names",
+    type=click.Choice(list(contestants.ALL)),
+    multiple=True,
+    default=list(contestants.ALL),
+    help="Only this one; may be repeated.",
+)
+@click.option(
+    "--row",
+    "row_names",
+    type=click.Choice(list(rows.rows())),
+    multiple=True,
+    default=list(rows.rows()),
+    help="Only this one; may be repeated.",
+)
+@click.option("--limit-s", default=contest.LIMIT_S, show_default=True, help="After this a row counts as unfinished.")
+@click.option("--resume", is_flag=True, help="Keep the saved measurements, and take only those that are missing.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_rivals(nodes: int, resume: bool, check: bool, **wanted: Any) -> None:
+    """Take Muster beside Kueue, kube-scheduler's native gangs and Volcano, in turn on one control plane."""
+    if nodes % rows.STEP:
+        raise click.BadParameter(f"{nodes} nodes make no equal racks; give a multiple of {rows.STEP}")
+    path = OUT / f"rivals-{nodes}-nodes.saved.json"
+    saved = contest.Saved.read(path) if resume and path.exists() else contest.Saved(nodes)
+    contest.run(contest.Wanted(**wanted), saved, path)
+    print_sheet(results.table(saved.taken, nodes))
+    figures = list(figure.take("rivals", results.measurements(saved.taken)))
+    runs = [dataclasses.asdict(each) for each in saved.taken]
+    finish("rivals", figures, check, nodes=nodes, parts=contest.parts(), runs=runs)
+
+
+@bench.command("churn")
+@click.option(
+    "--minutes",
+    type=click.FloatRange(2),
+    default=churn.MINUTES,
+    show_default=True,
+    help="The first sixth is the warm-up.",
+)
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_churn(minutes: float, check: bool) -> None:
+    """Take the scheduler's memory while gangs and nodes come and go, with one change of the leader."""
+    run = churn.take(minutes)
+    finish("churn", list(figure.take("churn", churn.measurements(run))), check, run=dataclasses.asdict(run))
+
+
 def progress(figures: Iterable[figure.Figure]) -> Iterator[figure.Figure]:
     """Pass figures on, naming each on stderr as it arrives."""
     for each in figures:
@@ -147,8 +202,8 @@ def print_sheet(made: sheet.Sheet) -> None:
 def finish(name: str, figures: list[figure.Figure], check: bool, **more: object) -> None:
     """Print the table and write the JSON file."""
     words = {True: "ok", False: "MISSED", None: ""}
-    rows = [(f.figure, shown(f), str(f.bound), f.bound.unit, words[f.ok], f.note) for f in figures]
-    table = sheet.sheet(f"bench {name}", "<figure|value|bound|<unit|<|<note", rows, str(host.hardware()["cpu"]))
+    lines = [(f.figure, shown(f), str(f.bound), f.bound.unit, words[f.ok], f.note) for f in figures]
+    table = sheet.sheet(f"bench {name}", "<figure|value|bound|<unit|<|<note", lines, str(host.hardware()["cpu"]))
     print_sheet(table)
     result = {
         "benchmark": name,

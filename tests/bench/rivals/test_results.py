@@ -61,7 +61,9 @@ def test_an_unfinished_row_has_no_ratio(ours, theirs, why):
 
 
 def test_one_worse_measure_of_quality_misses_the_bound():
-    taken = rounds("muster", 1, quality=progress.Quality(0, 51, 0)) + rounds("kueue", 2, quality=progress.Quality(3, 50, 0))
+    taken = rounds("muster", 1, quality=progress.Quality(0, 51, 0)) + rounds(
+        "kueue", 2, quality=progress.Quality(3, 50, 0)
+    )
     worse = figures(taken)["worse measures of quality"]
     assert (worse.value, worse.ok, worse.note) == (1, False, "nodes_used 51, kueue 50")
 

@@ -15,7 +15,7 @@ from tests.testbed.controllers import controller, manifests
 from tests.testbed.machine import ports, process
 
 NAME = "volcano"
-VERSION = "scheduling.volcano.sh/v1beta1"
+VERSION, TOPOLOGY = "scheduling.volcano.sh/v1beta1", "topology.volcano.sh/v1alpha1"
 GROUP_NAME = "scheduling.k8s.io/group-name"
 API_GROUPS = ("scheduling", "topology", "nodeinfo", "shard")
 """The scheduler watches the custom resources of these groups below volcano.sh."""
@@ -68,7 +68,7 @@ def pod_group(name: str, pods: int, resources: Mapping[str, str]) -> JsonDict:
 def _hyper_node(label: str, rack: str) -> JsonDict:
     members = [{"type": "Node", "selector": {"labelMatch": {"matchLabels": {label: rack}}}}]
     return {
-        "apiVersion": "topology.volcano.sh/v1alpha1",
+        "apiVersion": TOPOLOGY,
         "kind": "HyperNode",
         "metadata": {"name": rack},
         "spec": {"tier": 1, "members": members},
