@@ -46,7 +46,7 @@ scheduler:
   # Options of `muster-scheduler run --help`, without the dashes in front:
   #   settings: {preempt: execute, patience-s: 600}
   settings: {}
-  # Documents for the options --quotas, --fabric and --policy (docs/queue.md, topology.md); a changed quota needs no restart.
+  # Documents for the options --quotas, --fabric and --policy (docs/tuning.md); a change needs no restart.
   #   documents: {quotas: {apiVersion: muster.dev/v1alpha1, kind: Quotas, ...}}
   documents: {}
   resources:

@@ -2,6 +2,8 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: gangplacements.muster.dev
+  labels:
+    app.kubernetes.io/part-of: muster
 spec:
   group: muster.dev
   scope: Namespaced

@@ -6,6 +6,7 @@ resources:
   - namespace.yaml
   - quota.yaml
   - crd.yaml
+  - document-crds.yaml
   - rbac.yaml
   - extended-resources.yaml
   - readers.yaml

@@ -11,6 +11,13 @@ metadata:
   name: muster-run-times
   namespace: muster-system
 ---
+# The last accepted version of each file of --quotas, --fabric and --policy, and why the present one is refused.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-accepted-documents
+  namespace: muster-system
+---
 # Gangs are in all namespaces, so these rights are cluster-wide. None of them reads Secrets or makes pods.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -173,6 +180,13 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements/status]
     verbs: [patch]
+  # Administrators write these. The scheduler says in their status which version is in force.
+  - apiGroups: [muster.dev]
+    resources: [scoringpolicies]
+    verbs: [list, watch]
+  - apiGroups: [muster.dev]
+    resources: [scoringpolicies/status]
+    verbs: [update]
   # Events are written beside what they are about.
   - apiGroups: [events.k8s.io]
     resources: [events]
@@ -219,7 +233,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [muster-run-times]
+    resourceNames: [muster-run-times, muster-accepted-documents]
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -45,7 +45,11 @@ def read(path: Path) -> node_domains.Paths:
     ------
     FabricFileError
     """
-    file = document.read(path, FabricFileError)
+    return checked(document.read(path, FabricFileError))
+
+
+def checked(file: document.Document) -> node_domains.Paths:
+    """Return the paths of a document, or raise its error."""
     content = file.check(_Document)
     for i, level in enumerate(content.levels):
         if not level or level in TAKEN or level in content.levels[:i]:

@@ -301,6 +301,13 @@ class Fleet:
                 self._orders.pop(name, None)
                 self._reorder()
 
+    def set_paths(self, paths: node_domains.Paths) -> bool:
+        """Take the domains of nodes from another fabric file; return whether it differs."""
+        if paths == self.options.paths:
+            return False
+        self.options, self._stale = replace(self.options, paths=paths), True
+        return True
+
     def compile(
         self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None, seed: int = 0
     ) -> Compiled:

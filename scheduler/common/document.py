@@ -3,8 +3,8 @@
 A document is composed to nodes first, because only nodes know their lines, then checked by a pydantic model.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -33,6 +33,11 @@ MESSAGES = {
     "missing": "this field is missing",
 }
 """Our words for pydantic's."""
+
+SERVER_METADATA = frozenset(
+    ("labels", "annotations", "finalizers", "ownerReferences", "managedFields", "namespace", "generateName")
+) | {"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"}
+"""Fields of `metadata` that are the API server's concern, and mean nothing to a reader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,18 +128,73 @@ def read_text(path: Path, error: type[bad_input.BadInput]) -> str:
         raise error("bytes that are not UTF-8", file=file, line=line, remedy=remedy) from failure
 
 
+def read_objects(path: Path, error: type[bad_input.BadInput]) -> list[Document]:
+    """Read the objects of a file as ``kubectl apply`` takes them: divided by ``---``, or as the items of a list.
+
+    Raises
+    ------
+    BadInput
+        Of the class `error`.
+    """
+    return parse_objects(str(path), read_text(path, error), error)
+
+
+def parse_objects(file: str, text: str, error: type[bad_input.BadInput]) -> list[Document]:
+    """Parse the objects of a text, as `read_objects` does."""
+    return [as_written(item) for each in _parse(file, text, error, several=True) for item in _items(each)]
+
+
+def of(name: str, value: Any, error: type[bad_input.BadInput]) -> Document:
+    """Return the document of an object that is in no file; its errors begin with `name` and have no line."""
+    return Document(name, value, dict.fromkeys(_places(value, ()), 0), error)
+
+
+def as_written(source: Document) -> Document:
+    """Return an object without what ``kubectl get`` adds to it, and without labels and annotations."""
+    if not isinstance(source.value, dict):
+        return source
+    value = {key: part for key, part in source.value.items() if key != "status"}
+    if isinstance(value.get("metadata"), dict):
+        value["metadata"] = {key: part for key, part in value["metadata"].items() if key not in SERVER_METADATA}
+    return replace(source, value=value)
+
+
+def _places(value: Any, place: Place) -> Iterator[Place]:
+    yield place
+    if isinstance(value, dict | list) and len(place) < MAX_DEPTH:
+        for key, part in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _places(part, (*place, key))
+
+
+def _items(source: Document) -> list[Document]:
+    """Return the items of a list of objects, or the one object."""
+    top = source.value
+    if not (isinstance(top, dict) and str(top.get("kind")).endswith("List") and isinstance(top.get("items"), list)):
+        return [] if top is None else [source]
+    lines: list[dict[Place, int]] = [{} for _ in top["items"]]
+    for place, line in source.lines.items():
+        if len(place) > 1 and place[0] == "items":
+            lines[int(place[1])][place[2:]] = line
+    return [replace(source, value=item, lines=own) for item, own in zip(top["items"], lines, strict=True)]
+
+
 def parse(file: str, text: str, error: type[bad_input.BadInput]) -> Document:
     """Parse one document."""
+    return _parse(file, text, error, several=False)[0]
+
+
+def _parse(file: str, text: str, error: type[bad_input.BadInput], several: bool) -> list[Document]:
+    documents = []
     kind = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     loader = kind(text)
     try:
         if line := too_deep(text, kind, MAX_DEPTH + 1):
             raise error(f"nested more than {MAX_DEPTH} levels deep", file=file, line=line)
-        top = loader.get_single_node()
-        if top is None:
+        for top in iter(loader.get_node, None) if several else filter(None, [loader.get_single_node()]):
+            reader = _Reader(loader, file, error)
+            documents.append(Document(file, reader.value(top, ()), reader.lines, error))
+        if not documents:
             raise error("the document is empty", file=file)
-        reader = _Reader(loader, file, error)
-        value = reader.value(top, ())
     except yaml.MarkedYAMLError as failure:
         line = failure.problem_mark.line + 1 if failure.problem_mark else 0
         raise error(f"not valid YAML: {failure.problem or failure.context}", file=file, line=line) from failure
@@ -144,7 +204,7 @@ def parse(file: str, text: str, error: type[bad_input.BadInput]) -> Document:
         raise error(f"not valid YAML: {str(failure).splitlines()[0]}", file=file) from failure
     finally:
         loader.dispose()
-    return Document(file, value, reader.lines, error)
+    return documents
 
 
 def too_deep(text: str, kind: Any, most: int) -> int:

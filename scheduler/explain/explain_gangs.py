@@ -287,8 +287,7 @@ class Explain:
 
     def scoring(self) -> scorings.Scoring:
         """Return the policy with caches of its own: those of the machine's belong to its snapshot and its thread."""
-        own = self.loop.machine.scoring
-        return scorings.Scoring(own.policy, own.topology, own.target, own.tables, own.seed)
+        return self.loop.machine.scoring.fresh()
 
     def node_names(self) -> tuple[str, ...]:
         """Return the names of all nodes by row."""

@@ -236,6 +236,11 @@ class Machine(machine_state.MachineState):
                 self.ledger.quotas = {quota.tenant: quota for quota in quotas}
                 self.queue.regroup(bool(quotas))
                 return True
+            case events.PoliciesChanged(assignment):
+                self.scoring = self.scoring.assigned(assignment)
+                self.queue.forget()
+                self._best.clear()
+                return True
             case events.RunTimesRestored(known):
                 self.runs.restore(known)
                 return False
@@ -820,7 +825,7 @@ class Machine(machine_state.MachineState):
     def _topology_changed(self, compiled: scorings.Scoring, now: float) -> bool:
         """Move to another fleet: what is still there stays, by node name."""
         before = self.scoring.topology
-        self.scoring = compiled
+        self.scoring = compiled.assigned(self.scoring.assignment)
         self.snapshot = snapshots.empty(compiled.topology)
         self.queue.forget()
         self._best.clear()

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, run_times
 from scheduler.model import gangs, node_admission
-from scheduler.placement import scorings
+from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import snapshots
 
 
@@ -361,6 +361,13 @@ class QuotasChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class PoliciesChanged:
+    """Other scoring policies apply from now on; what runs is not touched."""
+
+    assignment: scoring_policies.Assignment
+
+
+@dataclass(frozen=True, slots=True)
 class RunTimesRestored:
     """How long gangs ran under earlier leaders."""
 
@@ -405,6 +412,7 @@ Event = (
     | DeviceRepaired
     | TopologyChanged
     | QuotasChanged
+    | PoliciesChanged
     | RunTimesRestored
     | Tick
     | QueueAged
@@ -468,6 +476,8 @@ def describe(event: Event) -> str:
             return "topology changed"
         case QuotasChanged():
             return "quotas changed"
+        case PoliciesChanged():
+            return "scoring policies changed"
         case RunTimesRestored():
             return "run times restored"
         case _:

@@ -145,9 +145,7 @@ class MachineState:
         now : float
             The time, for questions about the future: the latest event may be long ago.
         """
-        own = self.scoring
-        scoring = scorings.Scoring(own.policy, own.topology, own.target, own.tables, own.seed)
-        other = type(self)(scoring, self.config, self.tiers)
+        other = type(self)(self.scoring.fresh(), self.config, self.tiers)
         for part in fields(self):
             value = getattr(self, part.name)
             if part.name != "scoring":

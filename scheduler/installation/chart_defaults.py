@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from scheduler.documents import registry
 from scheduler.model import names
 
 GPU_LABELS: Mapping[str, str | None] = {
@@ -23,8 +24,12 @@ WEBHOOKS = {
     "placement.muster.dev": "gates new pods of managed namespaces that ask for GPUs",
     "scoring.muster.dev": "sees new pods with claims in other namespaces, and changes only those that ask for owned devices",
     "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
+    "documents.muster.dev": "checks Muster's own custom resources, such as a ScoringPolicy",
 }
 """All have the failure policy Ignore."""
+
+DEFINITIONS = sorted([f"{names.PLURAL}.{names.GROUP}", *(each.name for each in registry.RESOURCES.values())])
+"""The CRDs. They stay when the chart is uninstalled."""
 
 NEVER_GATED = "kube-system"
 """Muster's own namespace is left out too."""
@@ -47,7 +52,7 @@ def cluster_objects(taint_rules: bool, kueue: bool) -> dict[str, list[str]]:
     roles += ["muster-scheduler-kueue"] if kueue else []
     owned = [names.OWNED_POLICY] if taint_rules else []
     objects = {
-        "CustomResourceDefinition": [f"{names.PLURAL}.{names.GROUP}"],
+        "CustomResourceDefinition": DEFINITIONS,
         "DeviceClass": list(DEVICE_CLASSES),
         "DeviceTaintRule": owned,
         "MutatingWebhookConfiguration": ["muster-scheduler"],

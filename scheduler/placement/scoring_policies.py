@@ -1,6 +1,7 @@
 """How placements are scored, as one frozen value: a versioned ``ScoringPolicy`` document, strictly validated."""
 
-from typing import Annotated, Literal
+from dataclasses import dataclass, field
+from typing import Annotated, Any, Literal
 
 import pydantic
 
@@ -111,6 +112,29 @@ class ScoringPolicy(_Frozen):
     kind: Literal["ScoringPolicy"] = "ScoringPolicy"
     metadata: Metadata
     spec: Spec = Spec()
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """Who gets which policy. The policies are `plain`, so that the decision log can hold them.
+
+    Attributes
+    ----------
+    cluster : dict or None
+        For gangs that have no other; None for the policy with which the fleet was compiled.
+    named : dict of name to dict
+        Those that workloads and tenants can have.
+    tenants : dict of tenant to name
+    """
+
+    cluster: dict[str, Any] | None = None
+    named: dict[str, dict[str, Any]] = field(default_factory=dict)
+    tenants: dict[str, str] = field(default_factory=dict)
+
+
+def plain(chosen: ScoringPolicy) -> dict[str, Any]:
+    """Return a policy as the values of its document."""
+    return chosen.model_dump(mode="json", by_alias=True)
 
 
 def pod_weights(chosen: ScoringPolicy) -> dict[str, int]:

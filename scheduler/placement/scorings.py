@@ -58,6 +58,13 @@ class Scoring:
     """A policy, ready to choose.
 
     Its caches (requests, cost rows) change what a decision costs, never what it is.
+
+    Attributes
+    ----------
+    policy : ScoringPolicy
+        That of the cluster; `for_gang` has the others.
+    compiled_with : ScoringPolicy or None
+        What `policy` was before an assignment, and is again when that names none for the cluster.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -69,9 +76,35 @@ class Scoring:
     _rows: dict[requests.PodRequest, cost_rows.Row] = field(default_factory=dict)
     _opened: openings.Openings | None = None
     _by_tie: NDArray[np.intp] = field(init=False)
+    assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
+    compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         self._by_tie = np.argsort(self.topology.tie)
+
+    def fresh(self) -> "Scoring":
+        """Return the same scoring with caches of its own, for another snapshot or thread."""
+        same = self._under(self.policy)
+        same.assignment, same.compiled_with = self.assignment, self.compiled_with
+        return same
+
+    def assigned(self, assignment: scoring_policies.Assignment) -> "Scoring":
+        """Return the scoring of the same fleet under other policies."""
+        if assignment == self.assignment:
+            return self
+        first, cluster = self.compiled_with or self.policy, assignment.cluster
+        other = self._under(scoring_policies.ScoringPolicy.model_validate(cluster) if cluster else first)
+        other.assignment, other.compiled_with = assignment, first
+        return other
+
+    def _under(self, chosen: scoring_policies.ScoringPolicy) -> "Scoring":
+        """Compile one other policy. Tables depend on it only in whether it has weights at all."""
+        if chosen is self.policy:
+            return Scoring(chosen, self.topology, self.target, self.tables, self.seed)
+        weights = scoring_policies.pod_weights(chosen)
+        if any(weights.values()) != any(self.tables.weights.values()):
+            return compile_scoring(chosen, self.topology, self.target, self.seed)
+        return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
     def demand(self, pod: requests.PodRequest) -> demands.Demand:
         """Return the request compiled for the fleet."""

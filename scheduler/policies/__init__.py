@@ -8,6 +8,7 @@ from pathlib import Path
 
 from scheduler.common import bad_input, document
 from scheduler.placement import scoring_policies
+from scheduler.policies import scoring_documents
 
 DEFAULT = "muster"
 
@@ -37,11 +38,16 @@ def load(name: str) -> scoring_policies.ScoringPolicy:
     PolicyError
         No such policy, or a malformed document.
     """
-    if "/" in name or name.endswith((".yaml", ".yml")):
-        return document.read(Path(name), PolicyError).check(scoring_policies.ScoringPolicy)
+    if is_path(name):
+        return scoring_documents.checked(document.read(Path(name), PolicyError)).policy
     if name not in names():
         raise PolicyError("no built-in policy of this name", value=name, remedy=f"built in are {', '.join(names())}")
     return document.parse(f"{name}.yaml", text(name), PolicyError).check(scoring_policies.ScoringPolicy)
+
+
+def is_path(name: str) -> bool:
+    """Return whether a policy is named by its file."""
+    return "/" in name or name.endswith((".yaml", ".yml"))
 
 
 def text(name: str) -> str:

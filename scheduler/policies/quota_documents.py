@@ -51,7 +51,11 @@ def read(path: Path, error: type[bad_input.BadInput] = QuotaError) -> tuple[queu
     BadInput
         Of the class `error`.
     """
-    source = document.read(path, error)
+    return checked(document.read(path, error))
+
+
+def checked(source: document.Document) -> tuple[queue_config.Quota, ...]:
+    """Return the quotas of a document, or raise its error."""
     tenants = source.check(Quotas).spec.tenants
     seen: set[str] = set()
     for row, tenant in enumerate(tenants):

@@ -23,6 +23,7 @@ import uvicorn
 from scheduler.cluster import world
 from scheduler.common import heap
 from scheduler.common.apiserver import client, side_threads
+from scheduler.documents import files
 from scheduler.explain import history
 from scheduler.service import explanation
 from scheduler.service.config import Config
@@ -70,12 +71,14 @@ class Scheduler:
     connect: side_threads.Connect | None = field(default=None, kw_only=True)
     _answers: extender_answers.ExtenderAnswers = field(init=False)
     _latest: fenced_client.Latest = field(init=False)
+    _mounted: files.Files = field(init=False)
 
     def __post_init__(self) -> None:
         self.meters = metering.new(lambda: self.loop, lambda: self.leading)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)
         self._latest = fenced_client.unopposed
+        self._mounted = files.Files.of(dict(self.config))
 
     async def run(self) -> None:
         """Serve and lead until cancelled."""
@@ -113,7 +116,7 @@ class Scheduler:
         explanations = explanation.Explainer(
             self.identity, self.present, self.decisions, self.past, memory_uses.MemoryUses(self.config.prometheus)
         ).routes()
-        served = servers.Served(self.decisions, self.known, explanations, self._catch_up)
+        served = servers.Served(self.decisions, self.known, explanations, self._catch_up, self.present)
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 
     def known(self) -> world.World | None:
@@ -148,6 +151,7 @@ class Scheduler:
             observer,
             self.meters.work.unlogged,
             latest=self._latest,
+            mounted=self._mounted,
         )
         term.known.listeners.append(lambda change: self._answers.changed(term.known, change))
         term.known.store.heard = self.meters.watches.heard

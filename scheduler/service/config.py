@@ -49,7 +49,9 @@ class Config(pydantic.BaseModel):
     extender_weight: Annotated[int, pydantic.Field(ge=1, le=1_000_000)] = pydantic.Field(
         13, description="Weight of the extender in kube-scheduler's configuration."
     )
-    policy: str = pydantic.Field("muster", description="Built-in scoring policy, or a ScoringPolicy file.")
+    policy: str = pydantic.Field(
+        "muster", description="Built-in scoring policy, or a ScoringPolicy file, which is read again when it changes."
+    )
     queue: Literal["fifo", "skip", "easy", "quick"] = pydantic.Field(
         "quick", description="Who may overtake in the queue."
     )
@@ -96,7 +98,9 @@ class Config(pydantic.BaseModel):
     level_labels: str = pydantic.Field(
         "", description="Node labels of the topology, coarsest first, joined by commas; empty finds the usual ones."
     )
-    fabric: str = pydantic.Field("", description="File that says in which domains each node is.")
+    fabric: str = pydantic.Field(
+        "", description="File that says in which domains each node is; read again when it changes."
+    )
     owned: bool = pydantic.Field(
         True, description="All devices of ours carry the ownership taint; a warning names those without it."
     )

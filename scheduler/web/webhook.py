@@ -10,15 +10,17 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from scheduler.common.http import admission_review, extender_messages, request_bodies
-from scheduler.web import admission, owner_review, server
+from scheduler.web import admission, document_review, owner_review, server
 
 PATH = "/mutate-pods"
 MARK_PATH = "/mark-pods"
 OWNERS_PATH = "/review-owners"
+DOCUMENTS_PATH = "/review-documents"
 
 OUTCOMES = ("gated", "left", "denied")
 
-Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict]]
+Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict | None]]
+"""Returns the answer to a review, and the verdict if it is about pods."""
 
 Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 """Called for each gated pod: decision id, traceparent, when the review came (monotonic clock), attributes."""
@@ -34,6 +36,7 @@ class Webhook:
     reviews: prometheus_client.Counter
     trace: admission.Trace = admission.untraced
     admitted: Admitted = lambda *_: None
+    documents: Callable[[], document_review.Present | None] = lambda: None
 
     @classmethod
     def new(
@@ -68,7 +71,8 @@ class Webhook:
     def routes(self) -> tuple[Route, ...]:
         """Return what the server adds to its routes."""
         marks = Route(MARK_PATH, self.mark_pods, methods=["POST"])
-        return self.route(), marks, Route(OWNERS_PATH, self.review_owners, methods=["POST"])
+        owners = Route(OWNERS_PATH, self.review_owners, methods=["POST"])
+        return self.route(), marks, owners, Route(DOCUMENTS_PATH, self.review_documents, methods=["POST"])
 
     async def mutate_pods(self, request: Request) -> Response:
         """Gate the pods of managed namespaces that ask for our devices."""
@@ -82,6 +86,10 @@ class Webhook:
         """Say what is wrong with the annotations of Jobs and the like."""
         return await self._answer(request, owner_review.decided)
 
+    async def review_documents(self, request: Request) -> Response:
+        """Refuse a wrong muster.dev document."""
+        return await self._answer(request, lambda body: (document_review.decided(self.documents(), body), None))
+
     async def _answer(self, request: Request, decide: Decide) -> Response:
         """Answer an AdmissionReview; one that can't be read is a 400 with a sentence."""
         try:
@@ -94,8 +102,9 @@ class Webhook:
             return self._refuse("the client closed the connection before its body was whole")
         self.seconds.observe(time.perf_counter() - begin)
         self.answers.labels("200").inc()
-        self.reviews.labels(verdict.outcome).inc()
-        if verdict.stamp is not None:
+        if verdict is not None:
+            self.reviews.labels(verdict.outcome).inc()
+        if verdict is not None and verdict.stamp is not None:
             stamp = verdict.stamp
             self.admitted(stamp.decision_id, stamp.traceparent, came, {"pod": stamp.where, "muster.gang": stamp.gang})
         return Response(said, media_type="application/json")

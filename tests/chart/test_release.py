@@ -15,7 +15,7 @@ import yaml
 from muster_gateway.audit import logs
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.certificates import secrets
-from scheduler.installation import removal
+from scheduler.installation import chart_defaults, removal
 from scheduler.kubectl import approvals
 from scheduler.model import names
 from tests.chart import manifests
@@ -102,7 +102,7 @@ async def test_a_release_from_its_installation_to_its_end(home: clusters.Cluster
         "get", "crd,clusterrole,clusterrolebinding,deviceclass,mutatingwebhookconfiguration", "-o", "name"
     )
     ours = {line for line in left.split() if "muster" in line and "muster-leave" not in line}
-    assert ours == {f"customresourcedefinition.apiextensions.k8s.io/{names.PLURAL}.{names.GROUP}"}
+    assert ours == {f"customresourcedefinition.apiextensions.k8s.io/{name}" for name in chart_defaults.DEFINITIONS}
 
 
 def kueue(plural: str) -> dict[str, Any]:
@@ -163,14 +163,14 @@ def said(value: Any) -> Any:
 
 def test_an_upgrade_from_the_first_release_leaves_nothing_of_it(home: clusters.Cluster) -> None:
     """Server-side apply keeps fields that others have written, unless the chart names them."""
-    home.kubectl("delete", "--ignore-not-found", "crd", f"{names.PLURAL}.{names.GROUP}")
+    home.kubectl("delete", "--ignore-not-found", "crd", *chart_defaults.DEFINITIONS)
     home.kubectl("apply", "-f", "-", stdin=(RELEASE / "manifests.yaml").read_text())
     install = ("upgrade", "--install", "muster", str(manifests.CHART), "--take-ownership", "--force-conflicts")
     install += ("--set", "certificates.source=secret")
     helm(home, *install)
     upgraded = specs(home)
     helm(home, "uninstall", "muster", "--no-hooks", "--wait")
-    home.kubectl("delete", "crd", f"{names.PLURAL}.{names.GROUP}")
+    home.kubectl("delete", "crd", *chart_defaults.DEFINITIONS)
     helm(home, *install)
     fresh = specs(home)
     assert {name: (upgraded.get(name), fresh[name]) for name in fresh if upgraded.get(name) != fresh[name]} == {}

@@ -69,4 +69,4 @@ def test_the_scheduler_starts_with_the_tuned_values(tmp_path, monkeypatch):
     values["scheduler"]["documents"]["policy"]["spec"]["pods"]["weights"]["bandwidth"] = 123
     Path("next.yaml").write_text(yaml.safe_dump(values))
     again = rendered(Path("next.yaml"))["Deployment", "muster-scheduler"]["spec"]["template"]
-    assert again != pod, "a policy is read at the start, so a new one has to replace the pods"
+    assert again == pod, "the file is read again when it changes, so the pods stay"

@@ -7,6 +7,7 @@ import shutil
 import sys
 
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.installation import chart_defaults
 from scheduler.model import claims
 from tests.chart.releases import SPACE, helm
 from tests.installation_on_nodes import gangs, hardware, manuals
@@ -36,7 +37,7 @@ def remove_muster(home: clusters.Cluster) -> None:
         gangs.until("the gangs are gone", lambda: not gangs.pods(home))
     helm(home, "uninstall", "muster", "--ignore-not-found", "--no-hooks")
     home.kubectl("-n", gangs.TEAM, "delete", "pods", "--all", "--force")
-    home.kubectl("delete", "--ignore-not-found", "--wait=false", "crd/gangplacements.muster.dev")
+    home.kubectl("delete", "--ignore-not-found", "--wait=false", "crd", *chart_defaults.DEFINITIONS)
     home.kubectl("delete", "--ignore-not-found", "--wait=false", "namespace", SPACE, gangs.TEAM)
     gangs.until(
         "the namespaces are gone", lambda: not home.kubectl("get", "--ignore-not-found", "namespace", SPACE, gangs.TEAM)

@@ -158,7 +158,7 @@ class Site:
                 await create.create(api, self.fleet, self.home.kubernetes.minor)
             classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
             owned = manifest("ownership.yaml") if self.tainted else []
-            files = ("namespace.yaml", "crd.yaml", "rbac.yaml", "extended-resources.yaml")
+            files = ("namespace.yaml", "crd.yaml", "document-crds.yaml", "rbac.yaml", "extended-resources.yaml")
             installed = [item for name in files for item in manifest(name)]
             await manifests.apply(api, [*installed, *classes, *owned])
 

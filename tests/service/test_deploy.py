@@ -12,6 +12,7 @@ import yaml
 
 from scheduler.cluster import world
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.documents import files, registry
 from scheduler.model import names
 from scheduler.service import config
 from scheduler.service.replica import run_time_records
@@ -26,12 +27,12 @@ SPACE, NAME = "muster-system", "muster-scheduler"
 LABELS = {"app.kubernetes.io/name": NAME}
 
 
-def manifest(*files: str) -> list[JsonDict]:
-    return [item for file in files for item in yaml.safe_load_all((DEPLOY / file).read_text())]
+def manifest(*named: str) -> list[JsonDict]:
+    return [item for file in named for item in yaml.safe_load_all((DEPLOY / file).read_text())]
 
 
-def of_kind(kind: str, *files: str) -> JsonDict:
-    [item] = [item for item in manifest(*(files or INSTALLED)) if item["kind"] == kind]
+def of_kind(kind: str, *named: str) -> JsonDict:
+    [item] = [item for item in manifest(*(named or INSTALLED)) if item["kind"] == kind]
     return item
 
 
@@ -75,9 +76,9 @@ def test_the_certificate_is_where_the_secret_is_mounted() -> None:
     assert (mount["name"], decisions["name"]) == (volume["name"], kept["name"])
     assert config.audit_folder == decisions["mountPath"]
     assert "subPath" not in mount, "a single file would not change when the certificate is renewed"
-    files = {Path(path) for path in (config.tls_certificate, config.tls_key, config.client_ca)}
-    assert {str(path.parent) for path in files} == {mount["mountPath"]}
-    assert {path.name for path in files} == {"tls.crt", "tls.key", "ca.crt"}, "the keys of cert-manager's secrets"
+    given = {Path(path) for path in (config.tls_certificate, config.tls_key, config.client_ca)}
+    assert {str(path.parent) for path in given} == {mount["mountPath"]}
+    assert {path.name for path in given} == {"tls.crt", "tls.key", "ca.crt"}, "the keys of cert-manager's secrets"
     secrets = {
         item["metadata"]["name"]: item["spec"] for item in manifest("certificates.yaml") if "secretName" in item["spec"]
     }
@@ -113,7 +114,8 @@ def test_the_registered_webhook_is_what_is_served() -> None:
             service["metadata"]["namespace"],
         )
         assert ports[reference["port"]] == "webhook"
-    assert [reference["path"] for reference in asked] == [webhook.PATH, webhook.MARK_PATH, webhook.OWNERS_PATH]
+    served = [webhook.PATH, webhook.MARK_PATH, webhook.OWNERS_PATH, webhook.DOCUMENTS_PATH]
+    assert [reference["path"] for reference in asked] == served
     assert all(hook["failurePolicy"] == "Ignore" for hook in hooks)
 
 
@@ -177,8 +179,9 @@ def test_the_roles_are_bound_to_the_account_of_the_pods() -> None:
 def test_the_lease_that_may_be_taken_is_the_one_that_is_taken() -> None:
     role = of_kind("Role")
     named = {rule["resources"][0]: rule["resourceNames"] for rule in role["rules"] if "resourceNames" in rule}
-    assert named == {"leases": [settings().lease], "configmaps": [run_time_records.NAME]}
-    assert of_kind("ConfigMap", "rbac.yaml")["metadata"] == {"name": run_time_records.NAME, "namespace": SPACE}
+    assert named == {"leases": [settings().lease], "configmaps": [run_time_records.NAME, files.RECORD]}
+    made = [item["metadata"] for item in manifest("rbac.yaml") if item["kind"] == "ConfigMap"]
+    assert made == [{"name": name, "namespace": SPACE} for name in named["configmaps"]]
 
 
 def test_every_watched_kind_may_be_watched() -> None:
@@ -192,7 +195,7 @@ def test_every_watched_kind_may_be_watched() -> None:
         for group in rule["apiGroups"]
         for resource in rule["resources"]
     }
-    watched = {_group_and_plural(path) for kind in world.KINDS for path in kind.paths}
+    watched = {_group_and_plural(path) for kind in (*world.KINDS, *registry.WATCHED) for path in kind.paths}
     assert may == watched
 
 

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from scheduler.compat import quota_files
 from scheduler.gang import queue_config
-from scheduler.policies import quota_documents, quota_files
+from scheduler.policies import quota_documents
 from simulator import settings
 from tests.patience import patient
 

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import client, errors, paths
+from scheduler.documents import definitions, registry
 from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
@@ -24,6 +25,7 @@ from tests.testbed import embedded
 from tests.testbed.fleet import nodes, presets
 
 CRD = Path(__file__).parents[2] / "deploy/scheduler/crd.yaml"
+DOCUMENT_CRDS = [definitions.definition(kind.name, resource) for kind, resource in registry.RESOURCES.items()]
 WAIT_S = patient(20.0)
 LONG_S = 600
 SPIN = 500
@@ -248,7 +250,8 @@ async def cluster(folder: Path, fleet: str = "hgx-h100=4", version: str = "1.37"
         path = server.kubeconfig(folder / "kubeconfig")
         async with await client.Client.connect(path) as api:
             definition = yaml.load(CRD.read_text(), Loader=yaml.CSafeLoader)
-            await api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition)
+            for each in (definition, *DOCUMENT_CRDS):
+                await api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
             for item in (device_class(), device_class("mig.muster.dev", "mig")):
                 await api.create(paths.of(paths.RESOURCE, "deviceclasses"), item)
             if fleet:

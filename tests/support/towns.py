@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.common.apiserver import served_versions, timestamps
+from scheduler.documents import files
 from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.replica import forecast_workers, forecasts, run_time_records
@@ -102,9 +103,10 @@ class Town:
     def install(self) -> None:
         """Create what the chart has for the scheduler."""
         self.create("namespaces", {"metadata": {"name": config.Config().namespace}})
-        kept = {"metadata": {"name": run_time_records.NAME, "namespace": config.Config().namespace}}
         kind = self.target("configmaps").kind
-        self.server.objects.create(Target(kind, config.Config().namespace), kept, "town")
+        for name in (run_time_records.NAME, files.RECORD):
+            kept = {"metadata": {"name": name, "namespace": config.Config().namespace}}
+            self.server.objects.create(Target(kind, config.Config().namespace), kept, "town")
 
     def own_devices(self) -> None:
         """Taint all devices as ours: lone pods without a controller then get no pin, and are bound here."""

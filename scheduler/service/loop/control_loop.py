@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.cluster import fleet, foreign_usage, mirror, world
+from scheduler.documents import in_force
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, queue_config, run_times
 from scheduler.gang.diagnosis import diagnoses
@@ -96,6 +97,8 @@ class ControlLoop:
         Gangs that exist or hold something.
     expected : dict of key to Expected
         When gangs that wait are expected to start, in the time of `clock`; made beside the loop.
+    documents : Documents
+        Applied before gangs are adopted, and in the turn after each change.
     """
 
     known: world.World
@@ -110,6 +113,7 @@ class ControlLoop:
     rooms: capacity_offers.RoomSearch = field(default_factory=capacity_offers.RoomSearch)
     turns: int = 0
     expected: dict[str, start_times.Expected] = field(default_factory=dict)
+    documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
@@ -175,6 +179,7 @@ class ControlLoop:
         if runs:
             self.core.decide(events.RunTimesRestored(runs), now)
         self._usage.begin(now)
+        self.documents.update(self, now)
         if self.leads:
             self._gangs.adopt_running(now)
         yield from self._usage.count_crowd(now)
@@ -205,6 +210,7 @@ class ControlLoop:
         self._usage.update_bound_pods(now)
         self._gangs.apply_write_results(self.executor.take_done(), now)
         self._update_quotas(now)
+        self.documents.update(self, now)
         self._usage.update_fleet(now)
         self._usage.update_closed_nodes(now)
         self._usage.update_foreign_usage(now)
@@ -271,6 +277,16 @@ class ControlLoop:
         """Give tenants other quotas from the next turn on; what runs stays."""
         self._quotas = quotas
         self.known.wake.set()
+
+    def reconfigure(self, event: events.Event, now: float) -> None:
+        """Decide an event that changes the rules, and evaluate the waiting gangs again; only during a turn."""
+        self.core.decide(event, now)
+        if (tenants := frozenset(self.machine.ledger.quotas)) != self.known.with_quota:
+            self.known.with_quota = tenants
+            self.known.gangs.mark_all()  # the queue of a PodGroup may be a tenant now, or no more
+        self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
+        self.rooms.forget()
+        self.core.room_appeared = True
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
         """Pass an eviction to the machine in the next turn."""
@@ -345,13 +361,7 @@ class ControlLoop:
     def _update_quotas(self, now: float) -> None:
         if self._quotas is not None:
             quotas, self._quotas = self._quotas, None
-            self.core.decide(events.QuotasChanged(quotas), now)
-            if (tenants := frozenset(self.machine.ledger.quotas)) != self.known.with_quota:
-                self.known.with_quota = tenants
-                self.known.gangs.mark_all()  # the queue of a PodGroup may be a tenant now, or no more
-            self.core.registry.fleet_changed()  # what no quota could hold is looked at again
-            self.rooms.forget()
-            self.core.room_appeared = True
+            self.reconfigure(events.QuotasChanged(quotas), now)
 
     def _update_overdue(self, now: float) -> None:
         """Have it told which pods should have ended by now: to those that wait, and of their own gangs."""

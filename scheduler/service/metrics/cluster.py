@@ -10,7 +10,7 @@ from prometheus_client.metrics_core import GaugeMetricFamily
 
 from scheduler.explain import unavailable_gpus
 from scheduler.service.loop import control_loop
-from scheduler.service.metrics import fleet, tenants, waste
+from scheduler.service.metrics import fleet, gauges, tenants, waste
 
 
 @dataclass(slots=True, eq=False)
@@ -60,6 +60,12 @@ class Cluster(registry.Collector):
         yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from self._waste.families(core)
+        yield gauges.gauge(
+            "muster_document_accepted",
+            "0 for a file or object whose present version is refused; its last accepted version stays in force.",
+            ("kind", "name"),
+            loop.documents.verdicts(),
+        )
         yield GaugeMetricFamily(
             "muster_shared_devices",
             "Devices that two claims hold though they can't share them; an Event names the claims.",

@@ -36,7 +36,8 @@ class ExtenderAnswers:
         if loop is None:
             return None
         core = loop.machine
-        if self._answers is None or self._answers.snapshot is not core.snapshot:
+        answering = self._answers
+        if answering is None or answering.snapshot is not core.snapshot or answering.score is not core.scoring:
             self._requests.clear()
             self._answers = answers.Answers(
                 core.snapshot,

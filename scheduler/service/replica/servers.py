@@ -14,8 +14,9 @@ from scheduler.cluster import webhook_lookup, world
 from scheduler.common.apiserver import client
 from scheduler.common.http import problems, tls
 from scheduler.service.config import Config
+from scheduler.service.loop import control_loop
 from scheduler.service.replica import readers
-from scheduler.web import server, webhook
+from scheduler.web import document_review, server, webhook
 from scheduler.web.extender_api import extenders
 
 if TYPE_CHECKING:
@@ -40,12 +41,20 @@ class Served:
     explanations : iterable of Route
     catch_up : callable or None
         Awaited before each answer of the extender.
+    loop : callable
+        The control loop of the term that runs, if any.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
     known: Callable[[], world.World | None]
     explanations: "Iterable[routing.Route]"
     catch_up: Callable[[], Awaitable[None]] | None = None
+    loop: Callable[[], control_loop.ControlLoop | None] = lambda: None
+
+    def documents(self) -> document_review.Present | None:
+        """Return what a document is checked against."""
+        loop = self.loop()
+        return None if loop is None else (loop, loop.documents)
 
     def namespaces(self) -> Iterator[str]:
         """Yield the namespaces of the cluster, those with gangs first.
@@ -75,9 +84,8 @@ def new(
     """
     metrics = server.Metrics.new(registry)
     traced = () if tracing is None else (tracing.spans.traceparent, tracing.spans.admitted)
-    hooks = webhook.Webhook.new(
-        webhook_lookup.WebhookLookup(served.known, config.claimed_resources), metrics.registry, *traced
-    ).routes()
+    lookup = webhook_lookup.WebhookLookup(served.known, config.claimed_resources)
+    hooks = replace(webhook.Webhook.new(lookup, metrics.registry, *traced), documents=served.documents).routes()
     explained = tuple(served.explanations)
     face = server.Routes(served.decisions, config.extender_weight, metrics, also=explained, catch_up=served.catch_up)
     guard = (middleware.Middleware(readers.Guard, readers=readers.Readers(api, config.protect, served.namespaces)),)

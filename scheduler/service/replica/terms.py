@@ -12,12 +12,13 @@ from typing import Any
 import structlog
 
 from scheduler import policies
-from scheduler.cluster import fabric_file, fleet, node_domains, world
+from scheduler.cluster import fleet, node_domains, world
 from scheduler.common.apiserver import client, errors
+from scheduler.documents import files, in_force, statuses
+from scheduler.documents.kinds import fabric, quotas, scoring
 from scheduler.gang import decision_machine, queue_config
 from scheduler.kueue import check_controller, inadmissible_workloads, reservations
 from scheduler.lifecycle.views import gang_views
-from scheduler.policies import quota_documents, quota_files
 from scheduler.record import journals
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop, executors
@@ -57,6 +58,8 @@ class Term:
         Set when the term should end, so that a new one begins a new decision log.
     latest : callable
         Asks whether no leader has come after this one.
+    mounted : Files, optional
+        The files of documents, as earlier terms of this process have read them.
     """
 
     config: Config
@@ -69,14 +72,20 @@ class Term:
     known: world.World = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    mounted: files.Files | None = field(default=None, kw_only=True)
+    documents: in_force.Documents = field(init=False)
 
     def __post_init__(self) -> None:
         self.known = world.World(self.api, self._options())
         self.known.listeners.append(self.observer.changed)
+        self.documents = in_force.Documents(self.mounted or files.Files.of(dict(self.config)))
+        self.documents.watch(self.known)
 
     @contextlib.asynccontextmanager
     async def synced(self) -> AsyncIterator[control_loop.ControlLoop]:
         """Yield the control loop once it knows the cluster; it runs until the body ends."""
+        await self.documents.mounted.begin(self.api)
+        self.known.live.set_paths(self.documents.file(fabric.KIND) or node_domains.Paths())
         writer = plan_writer.PlanWriter(
             self.api,
             self.number,
@@ -140,7 +149,7 @@ class Term:
         loop = control_loop.ControlLoop(
             self.known, gang_views.GangView(self.known), self._settings(), make, executor, leads=self.number > 0
         )
-        planner.loop = loop
+        planner.loop, loop.documents = loop, self.documents
         await loop.begin_in_steps(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
         if self.number:
             planner.listen(check)
@@ -152,6 +161,7 @@ class Term:
             tasks.append(group.create_task(admission_plugins.follow(self.api, self.known), name="admission plugins"))
             if self.number:
                 tasks.append(group.create_task(check.run(), name="kueue"))
+                tasks.append(group.create_task(statuses.keep(hasty, loop, self.documents), name="document statuses"))
                 tasks.append(group.create_task(lost_records.keep(loop), name="lost records"))
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times"))
@@ -160,9 +170,8 @@ class Term:
                 missed = missed_pods.MissedPods(self.known, loop.request_eviction)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
             tasks.append(group.create_task(loop.run(), name="control loop"))
-            if self.config.quotas:
-                following = quota_files.follow(Path(self.config.quotas), loop.machine.config.quotas, loop.set_quotas)
-                tasks.append(group.create_task(following, name="quotas"))
+            following = self.documents.mounted.follow(self.documents.changed, hasty if self.number else None)
+            tasks.append(group.create_task(following, name="document files"))
             yield loop
             for task in tasks:
                 task.cancel()
@@ -174,20 +183,19 @@ class Term:
 
     def _options(self) -> fleet.Options:
         labels = tuple(label.strip() for label in self.config.level_labels.split(",") if label.strip())
-        domains = fabric_file.read(Path(self.config.fabric)) if self.config.fabric else node_domains.Paths()
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *self.config.further_drivers)))
-        return fleet.Options(labels, domains, drivers, self.config.claimed_resources)
+        return fleet.Options(labels, node_domains.Paths(), drivers, self.config.claimed_resources)
 
     def _settings(self) -> control_loop.Settings:
-        return control_loop.Settings(
-            policies.load(self.config.policy), owned=self.config.owned, bind_s=self.config.bind_s
-        )
+        file = self.documents.file(scoring.KIND)
+        policy = file.policy if file else policies.load(self.config.policy)
+        return control_loop.Settings(policy, owned=self.config.owned, bind_s=self.config.bind_s)
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:
         return decision_machine.Machine(
             compiled.scoring,
             queue_config.QueueConfig(
-                quotas=self._quotas(),
+                quotas=self.documents.file(quotas.KIND) or (),
                 mode=self.config.queue,
                 preempt=self.config.preempt == "execute",
                 shrink=True,
@@ -200,9 +208,6 @@ class Term:
                 reservation_s=self.config.reservation_s,
             ),
         )
-
-    def _quotas(self) -> tuple[queue_config.Quota, ...]:
-        return quota_documents.read(Path(self.config.quotas)) if self.config.quotas else ()
 
     def _journal(self, compiled: fleet.Compiled) -> journals.Journal | decision_machine.Machine:
         core = self._machine(compiled)

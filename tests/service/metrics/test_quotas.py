@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.policies import quota_files
+from scheduler.documents import files
 from tests.explain import questions
 from tests.service.metrics.quota_file import give
 from tests.support import live
@@ -15,7 +15,7 @@ from tests.support import live
 
 @pytest.fixture
 async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[live.Cluster]:
-    monkeypatch.setattr(quota_files, "REREAD_S", 0.05)
+    monkeypatch.setattr(files, "REREAD_S", 0.05)
     async with live.cluster(tmp_path) as made:
         yield made
 

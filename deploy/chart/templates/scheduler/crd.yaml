@@ -3,6 +3,8 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: gangplacements.muster.dev
+  labels:
+    app.kubernetes.io/part-of: muster
   annotations:
     # The records of gangs outlive an uninstall.
     helm.sh/resource-policy: keep

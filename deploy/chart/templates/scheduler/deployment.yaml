@@ -24,8 +24,6 @@ spec:
       labels:
         {{- include "muster.podLabels" (list . "muster-scheduler") | nindent 8 }}
       {{- $scraped := dict "prometheus.io/scrape" "true" "prometheus.io/scheme" "https" "prometheus.io/port" ($port | toString) }}
-      {{- /* The policy is read at the start, so another one has to replace the pods. */}}
-      {{- with .Values.scheduler.documents.policy }}{{ $_ := set $scraped "checksum/policy" (toYaml . | sha256sum) }}{{ end }}
       annotations: {{- include "muster.podAnnotations" (list . $scraped) | nindent 8 }}
     spec:
       serviceAccountName: muster-scheduler

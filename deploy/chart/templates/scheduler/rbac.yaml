@@ -80,6 +80,8 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements/status]
     verbs: [patch]
+  # Administrators write these. The scheduler says in their status which version is in force.
+  {{- include "muster.documentRules" . | nindent 2 }}
   # Events are written beside what they are about.
   - apiGroups: [events.k8s.io]
     resources: [events]
@@ -105,6 +107,13 @@ metadata:
   name: muster-run-times
   namespace: {{ .Release.Namespace }}
 ---
+# The last accepted version of each file of --quotas, --fabric and --policy, and why the present one is refused.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-accepted-documents
+  namespace: {{ .Release.Namespace }}
+---
 # Who leads. A right to create can't be given for one name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -121,7 +130,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [muster-run-times]
+    resourceNames: [muster-run-times, muster-accepted-documents]
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

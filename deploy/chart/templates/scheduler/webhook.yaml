@@ -100,4 +100,26 @@ webhooks:
   # Controllers and garbage collectors change these objects all the time.
   - name: is-of-a-user
     expression: request.operation == 'CREATE' || !request.userInfo.username.startsWith('system:')
+# Refuses a wrong document, and changes none. One that is applied while nobody answers is refused in its status.
+- name: documents.muster.dev
+  clientConfig:
+    service: {namespace: {{ .Release.Namespace }}, name: muster-scheduler, path: /review-documents, port: 443}
+    {{- with .Values.certificates.authority }}
+    caBundle: {{ . }}
+    {{- end }}
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  failurePolicy: Ignore
+  timeoutSeconds: 5
+  matchPolicy: Equivalent
+  rules:
+  - apiGroups: [muster.dev]
+    apiVersions: [v1alpha1]
+    resources: {{ include "muster.documentResources" . }}
+    operations: [CREATE, UPDATE]
+    scope: Cluster
+  matchConditions:
+  # The labels and finalizers of a wrong object can still be changed.
+  - name: changes-the-spec
+    expression: request.operation == 'CREATE' || !has(object.spec) || !has(oldObject.spec) || object.spec != oldObject.spec
 {{- end }}

@@ -1,4 +1,4 @@
-"""A quota document that may change while the scheduler runs, as a mounted ConfigMap does."""
+"""How earlier releases followed a quota file. The scheduler follows all files in `scheduler.documents.files`."""
 
 from __future__ import annotations
 

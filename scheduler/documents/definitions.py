@@ -1,0 +1,115 @@
+"""The CustomResourceDefinition of a kind, derived from the models that read it."""
+
+from typing import Any
+
+import pydantic
+
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.documents import interfaces
+from scheduler.model import names
+
+UNKNOWN_FIELDS = "x-kubernetes-preserve-unknown-fields"
+"""Set on every object of a spec. The API server would drop a misspelt field silently; the reader names it."""
+
+COPIED = ("type", "enum", "required", "pattern", "minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems")
+"""Keywords that mean the same in both kinds of schema. Defaults are left to the reader, so a spec stays as it was written."""
+
+ACCEPTED = "Accepted"
+"""Type of the condition that says whether the present spec is in force."""
+
+_TEXT = {"type": "string"}
+_GENERATION = {"type": "integer", "format": "int64"}
+_STATUS = {
+    "observedGeneration": _GENERATION | {"description": "The generation that the conditions are about."},
+    "acceptedGeneration": _GENERATION | {"description": "The generation that is in force."},
+    "accepted": {
+        "type": "object",
+        "description": "The spec that is in force. It stays in force while a later spec is refused.",
+        UNKNOWN_FIELDS: True,
+    },
+    "conditions": {
+        "type": "array",
+        "description": f"{ACCEPTED} says whether the present spec is in force, and if not, why.",
+        "x-kubernetes-list-type": "map",
+        "x-kubernetes-list-map-keys": ["type"],
+        "items": {
+            "type": "object",
+            "required": ["type", "status"],
+            "properties": {
+                **dict.fromkeys(("type", "status", "reason", "message"), _TEXT),
+                "observedGeneration": _GENERATION,
+                "lastTransitionTime": _TEXT | {"format": "date-time"},
+            },
+        },
+    },
+}
+
+
+def definition(kind: str, resource: interfaces.Resource) -> JsonDict:
+    """Return the CRD of a kind."""
+    own = schema(resource.status)["properties"] if resource.status else {}
+    status = {"type": "object", "description": "Written by Muster's scheduler.", "properties": own | _STATUS}
+    root = {"type": "object", "description": resource.description}
+    columns = (
+        interfaces.Column(ACCEPTED, "string", f'.status.conditions[?(@.type=="{ACCEPTED}")].status'),
+        *resource.columns,
+        interfaces.Column("Age", "date", ".metadata.creationTimestamp"),
+    )
+    version = {
+        "name": names.VERSION,
+        "served": True,
+        "storage": True,
+        "subresources": {"status": {}},
+        "additionalPrinterColumns": [{"name": c.name, "type": c.type, "jsonPath": c.json_path} for c in columns],
+        "schema": {"openAPIV3Schema": root | {"properties": {"spec": schema(resource.spec), "status": status}}},
+    }
+    called = {"plural": resource.plural, "singular": kind.lower(), "kind": kind, "listKind": f"{kind}List"}
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": resource.name, "labels": {"app.kubernetes.io/part-of": "muster"}},
+        "spec": {
+            "group": names.GROUP,
+            "scope": "Cluster",
+            "names": called | {"categories": ["muster"]},
+            "versions": [version],
+        },
+    }
+
+
+def schema(model: type[pydantic.BaseModel]) -> JsonDict:
+    """Return the structural schema of a model. It accepts all that the model does, and may accept more."""
+    whole = model.model_json_schema(by_alias=True)
+    return _structural(whole, whole.get("$defs", {}))
+
+
+def _structural(node: JsonDict, shared: JsonDict) -> JsonDict:
+    if "$ref" in node:
+        own = {key: value for key, value in node.items() if key != "$ref"}
+        return _structural(shared[node["$ref"].rpartition("/")[2]] | own, shared)
+    made: dict[str, Any] = {}
+    if "description" in node:  # of a class, the summary of its docstring
+        made["description"] = " ".join(node["description"].partition("\n\n")[0].split())
+    if "anyOf" in node:
+        return _union([each for each in node["anyOf"] if each.get("type") != "null"], shared) | made
+    made |= {key: node[key] for key in COPIED if key in node}
+    if "const" in node:
+        made["enum"] = [node["const"]]
+    if node.get("type") == "array":
+        made["items"] = _structural(node.get("items", {}), shared)
+    elif "properties" in node:
+        made["properties"] = {name: _structural(each, shared) for name, each in node["properties"].items()}
+        made[UNKNOWN_FIELDS] = True
+    elif isinstance(node.get("additionalProperties"), dict):
+        made["additionalProperties"] = _structural(node["additionalProperties"], shared)
+    elif node.get("type", "object") == "object":
+        made[UNKNOWN_FIELDS] = True
+    return made
+
+
+def _union(choices: list[JsonDict], shared: JsonDict) -> JsonDict:
+    if len(choices) == 1:
+        return _structural(choices[0], shared)
+    if {each.get("type") for each in choices} == {"integer", "string"}:
+        return {"x-kubernetes-int-or-string": True}
+    return {UNKNOWN_FIELDS: True}

@@ -1,0 +1,138 @@
+"""Documents in files that may change while the scheduler runs, as those of a mounted ConfigMap do.
+
+A file has no status, so the leader writes its last accepted text and its present problem into a ConfigMap.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from scheduler.common import bad_input, document
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.documents import interfaces, registry
+from scheduler.writer import fenced_client
+
+RECORD = "muster-accepted-documents"
+"""The ConfigMap, which comes with the installation."""
+
+PROBLEM = ".problem"
+"""Ends the key that says why a file is refused."""
+
+REREAD_S = 10.0
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True, eq=False)
+class File:
+    """One file.
+
+    Attributes
+    ----------
+    text, value
+        Of the last accepted version; None before the first.
+    problem : str
+        Why the present version is refused.
+    """
+
+    kind: interfaces.Kind[Any]
+    path: Path
+    text: str | None = None
+    value: Any = None
+    problem: str = ""
+
+    def parse(self, text: str) -> Any:
+        """Return the value of a text, or raise BadInput."""
+        return self.kind.read(document.parse(str(self.path), text, interfaces.DocumentError))
+
+    async def reread(self) -> bool:
+        """Read the file again; return whether another version is in force now."""
+        before, said = self.value, self.problem
+        try:
+            self.text, self.value = await asyncio.to_thread(self._read)
+        except bad_input.BadInput as error:
+            self.problem = str(error)
+            if self.problem != said:
+                log.warning("document refused", problem=self.problem)
+            return False
+        self.problem = ""
+        if said or self.value != before:
+            log.info("document in force", kind=self.kind.name, file=str(self.path))
+        return bool(self.value != before)
+
+    def _read(self) -> tuple[str, Any]:
+        text = document.read_text(self.path, interfaces.DocumentError)
+        return text, self.value if text == self.text else self.parse(text)
+
+
+@dataclass(slots=True, eq=False)
+class Files:
+    """The files of one process; they outlast its terms."""
+
+    namespace: str = ""
+    by_kind: dict[interfaces.Kind[Any], File] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, settings: Mapping[str, Any]) -> "Files":
+        """Return the files that the scheduler's settings name."""
+        given = (kind for kind in registry.KINDS if kind.option and kind.is_file(settings[kind.option]))
+        return cls(settings["namespace"], {kind: File(kind, Path(settings[kind.option])) for kind in given})
+
+    async def begin(self, api: client.Client) -> None:
+        """Read all files. For one that is refused, take the version that a leader has last accepted.
+
+        Raises
+        ------
+        DocumentError
+            No version of a file was ever accepted. Going on without it would drop quotas or misplace gangs.
+        """
+        for file in self.by_kind.values():
+            await file.reread()
+        refused = [file for file in self.by_kind.values() if file.problem]
+        recorded = await self._recorded(api) if refused else {}
+        for file in refused:
+            with contextlib.suppress(KeyError, bad_input.BadInput):
+                text = recorded[file.kind.option]
+                file.text, file.value = text, file.parse(text)
+            if file.text is None:
+                raise interfaces.DocumentError(file.problem)
+
+    async def follow(
+        self, changed: Callable[[interfaces.Kind[Any]], None], leader: fenced_client.FencedClient | None
+    ) -> None:
+        """Call `changed` for each new version, until cancelled; a leader also keeps the ConfigMap up to date."""
+        written = await self._recorded(leader.api) if leader and self.by_kind else {}
+        failure = ""
+        while self.by_kind:
+            wanted = self._record()
+            if leader and wanted != written:
+                try:
+                    await leader.patch(self._path(), {"data": dict.fromkeys(written) | wanted})
+                    written = wanted
+                except (*errors.FAILED, fenced_client.Fenced) as error:
+                    if str(error) != failure:
+                        failure = str(error)
+                        log.warning("accepted documents not recorded", configmap=RECORD, problem=failure)
+            await asyncio.sleep(REREAD_S)
+            for kind, file in self.by_kind.items():
+                if await file.reread():
+                    changed(kind)
+
+    def _record(self) -> dict[str, str]:
+        texts = {kind.option: file.text or "" for kind, file in self.by_kind.items()}
+        return texts | {kind.option + PROBLEM: file.problem for kind, file in self.by_kind.items() if file.problem}
+
+    async def _recorded(self, api: client.Client) -> dict[str, str]:
+        try:
+            return dict((await api.get(self._path())).get("data") or {})
+        except errors.FAILED as error:
+            log.warning("accepted documents not read", configmap=RECORD, problem=str(error))
+            return {}
+
+    def _path(self) -> str:
+        return paths.of("v1", "configmaps", self.namespace, RECORD)

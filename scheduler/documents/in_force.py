@@ -1,0 +1,93 @@
+"""All documents that are in force in one term, and their way into the control loop."""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from scheduler.cluster import mirror, world
+from scheduler.documents import files, interfaces, objects, registry
+from scheduler.documents.interfaces import Value
+
+AnyKind = interfaces.Kind[Any]
+
+_BY_STORE = {resource.name: kind for kind, resource in registry.RESOURCES.items()}
+
+
+@dataclass(slots=True, eq=False)
+class Documents:
+    """The accepted files and custom resources.
+
+    Attributes
+    ----------
+    pending : set of Kind
+        Kinds that have changed since the last `update`.
+    updated : Event
+        Set by each `update` that had something to do.
+    """
+
+    mounted: files.Files = field(default_factory=files.Files)
+    resources: dict[AnyKind, objects.Objects[Any]] = field(init=False)
+    pending: set[AnyKind] = field(init=False)
+    updated: asyncio.Event = field(default_factory=asyncio.Event)
+    _wake: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def __post_init__(self) -> None:
+        self.resources = {kind: objects.Objects(kind) for kind in registry.RESOURCES}
+        self.pending = set(self.mounted.by_kind)
+
+    def watch(self, known: world.World) -> None:
+        """Follow the custom resources in a mirror that does not run yet, or that an earlier term has had watch them."""
+        known.store.kinds += tuple(kind for kind in registry.WATCHED if kind not in known.store.kinds)
+        self.pending |= {kind for store, kind in _BY_STORE.items() if known.store[store]}
+        known.listeners.append(self._take)
+        self._wake = known.wake
+
+    def objects(self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
+        """Return the custom resources of a kind by name, the oldest first."""
+        return self.resources[kind].values()
+
+    def file(self, kind: interfaces.Kind[Value]) -> Value | None:
+        """Return the file of a kind, if the scheduler was given one."""
+        file = self.mounted.by_kind.get(kind)
+        value: Value | None = file.value if file else None
+        return value
+
+    def changed(self, kind: AnyKind) -> None:
+        """Have a kind applied in the next turn."""
+        self.pending.add(kind)
+        self._wake.set()
+
+    def update(self, loop: interfaces.Loop, now: float) -> None:
+        """Evaluate and apply the kinds that have changed."""
+        if not self.pending:
+            return
+        kinds, self.pending = [kind for kind in registry.KINDS if kind in self.pending], set()
+        for kind in kinds:  # all before any is applied: one kind may read another
+            if kind.resource is not None:
+                self.resources[kind].evaluate(loop.known.store[kind.resource.name].values())
+        for kind in kinds:
+            kind.apply(loop, self, now)
+        self.updated.set()
+
+    def verdicts(self) -> Iterator[tuple[str, str, bool]]:
+        """Yield kind, name or path, and whether the present version is accepted, for each document."""
+        for kind, file in self.mounted.by_kind.items():
+            yield kind.name, str(file.path), not file.problem
+        for kind, each in self.resources.items():
+            yield from (
+                (kind.name, name, name not in each.problems) for name in sorted({*each.accepted, *each.problems})
+            )
+
+    def _take(self, change: mirror.Change) -> None:
+        kind = _BY_STORE.get(change.kind)
+        if kind is not None and _version(change.before) != _version(change.after):
+            self.changed(kind)
+
+
+def _version(item: Mapping[str, Any] | None) -> object:
+    """Return what differs if an object has to be evaluated again; most changes are of the status."""
+    if item is None:
+        return None
+    accepted = (item.get("status") or {}).get("acceptedGeneration")
+    return item["metadata"]["uid"], item["metadata"].get("generation"), accepted

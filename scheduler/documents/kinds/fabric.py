@@ -1,0 +1,12 @@
+"""``FabricPaths``: the file of ``--fabric``."""
+
+from scheduler.cluster import fabric_file, node_domains
+from scheduler.documents import interfaces
+
+
+def apply(loop: interfaces.Loop, in_force: interfaces.InForce, _now: float) -> None:
+    """Have the topology compiled again; the machine gets it as any other change of the nodes."""
+    loop.known.fleet_changed |= loop.known.live.set_paths(in_force.file(KIND) or node_domains.Paths())
+
+
+KIND: interfaces.Kind[node_domains.Paths] = interfaces.Kind("FabricPaths", fabric_file.checked, apply, option="fabric")

@@ -1,0 +1,41 @@
+"""``ScoringPolicy``: custom resources, and the file of ``--policy``."""
+
+from collections.abc import Mapping
+
+from scheduler import policies
+from scheduler.documents import interfaces
+from scheduler.gang import events
+from scheduler.policies import scoring_documents
+
+
+def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
+    """Give the machine the policies, and whom each is for."""
+    assignment = scoring_documents.assignment(in_force.objects(KIND).values(), in_force.file(KIND))
+    if assignment != loop.machine.scoring.assignment:
+        loop.reconfigure(events.PoliciesChanged(assignment), now)
+
+
+def check(_name: str, value: scoring_documents.Scoped, others: Mapping[str, scoring_documents.Scoped]) -> None:
+    """Refuse a second policy for the cluster, or for a tenant."""
+    scoring_documents.check_scope(value, others.values(), interfaces.DocumentError)
+
+
+KIND: interfaces.Kind[scoring_documents.Scoped] = interfaces.Kind(
+    "ScoringPolicy",
+    scoring_documents.checked,
+    apply,
+    interfaces.Resource(
+        "scoringpolicies",
+        scoring_documents.Spec,
+        "How Muster chooses among the nodes and GPUs that fit a gang. It applies to the cluster, to tenants, or to the "
+        "workloads that name it in the annotation muster.dev/scoring-policy. A change affects no running pod.",
+        columns=(
+            interfaces.Column("Preset", "string", ".status.accepted.preset"),
+            interfaces.Column("Cluster", "boolean", ".status.accepted.appliesTo.cluster"),
+            interfaces.Column("Tenants", "string", ".status.accepted.appliesTo.tenants"),
+        ),
+    ),
+    option="policy",
+    is_file=policies.is_path,
+    check=check,
+)

@@ -1,0 +1,100 @@
+"""Which version of each custom resource of one kind is in force."""
+
+import contextlib
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Generic
+
+import structlog
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.documents import interfaces
+from scheduler.documents.interfaces import Value
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Version(Generic[Value]):
+    """A spec that the reader has accepted."""
+
+    uid: str
+    generation: int
+    spec: JsonDict
+    value: Value
+
+
+@dataclass(slots=True, eq=False)
+class Objects(Generic[Value]):
+    """The objects of one kind.
+
+    Attributes
+    ----------
+    accepted : dict of name to Version
+        The oldest object first.
+    problems : dict of name to str
+        Why the present spec of an object is refused.
+    """
+
+    kind: interfaces.Kind[Value]
+    accepted: dict[str, Version[Value]] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)
+
+    def values(self) -> dict[str, Value]:
+        """Return the values in force by name."""
+        return {name: version.value for name, version in self.accepted.items()}
+
+    def evaluate(self, items: Iterable[JsonDict]) -> None:
+        """Begin with the versions that were in force, and replace each by the present one if that is acceptable."""
+        present = {item["metadata"]["name"]: item for item in sorted(items, key=_age)}
+        accepted = {name: last for name, item in present.items() if (last := self._last(name, item))}
+        problems: dict[str, str] = {}
+        pending = [name for name in present if name not in accepted or not _is_present(accepted[name], present[name])]
+        while True:  # one that is accepted may resolve the contradiction of an older one
+            problems = {name: why for name in pending if (why := self._accept(name, present[name], accepted))}
+            if len(problems) == len(pending):
+                break
+            pending = list(problems)
+        for name, problem in problems.items():
+            if problem != self.problems.get(name):
+                log.warning("document refused", problem=problem, last_accepted_stays=name in accepted)
+        for name, version in accepted.items():
+            if version is not self.accepted.get(name):
+                log.info("document in force", kind=self.kind.name, name=name, generation=version.generation)
+        self.accepted, self.problems = {name: accepted[name] for name in present if name in accepted}, problems
+
+    def _accept(self, name: str, item: JsonDict, accepted: dict[str, Version[Value]]) -> str:
+        """Put the present spec of an object in force, or return why not."""
+        metadata, spec = item["metadata"], spec_of(item)
+        try:
+            value = self.kind.read_object(name, spec)
+            self.kind.check(name, value, {other: each.value for other, each in accepted.items() if other != name})
+        except bad_input.BadInput as error:
+            return self.kind.refusal(name, error)
+        accepted[name] = Version(metadata["uid"], metadata.get("generation", 0), spec, value)
+        return ""
+
+    def _last(self, name: str, item: JsonDict) -> Version[Value] | None:
+        """Return the last accepted version: from memory, or from the status that a leader has written."""
+        uid, status, own = item["metadata"]["uid"], item.get("status") or {}, self.accepted.get(name)
+        generation = status.get("acceptedGeneration", 0)
+        if own is not None and own.uid == uid and own.generation >= generation:
+            return own
+        if "accepted" in status:
+            with contextlib.suppress(bad_input.BadInput):  # a later release may have written it
+                return Version(uid, generation, status["accepted"], self.kind.read_object(name, status["accepted"]))
+        return None
+
+
+def spec_of(item: Mapping[str, Any]) -> JsonDict:
+    """Return the spec of an object, which may have none."""
+    return item.get("spec") or {}
+
+
+def _is_present(version: Version[Any], item: JsonDict) -> bool:
+    return (version.generation, version.spec) == (item["metadata"].get("generation", 0), spec_of(item))
+
+
+def _age(item: JsonDict) -> tuple[str, str]:
+    return item["metadata"].get("creationTimestamp", ""), item["metadata"]["name"]

@@ -1,0 +1,19 @@
+"""The kinds of document that the scheduler reads. After a change, `make manifests` writes CRDs, RBAC and webhook rule."""
+
+from typing import Any
+
+from scheduler.cluster import mirror
+from scheduler.documents import interfaces
+from scheduler.documents.kinds import fabric, quotas, scoring
+
+KINDS: tuple[interfaces.Kind[Any], ...] = (
+    fabric.KIND,
+    quotas.KIND,
+    scoring.KIND,
+)
+"""In the order in which they are applied."""
+
+RESOURCES = {kind: kind.resource for kind in KINDS if kind.resource is not None}
+
+WATCHED = tuple(mirror.Kind(each.name, (each.path(),), mirror.raw, spare=True) for each in RESOURCES.values())
+"""Spare: a scheduler that was upgraded before its CRDs and RBAC permissions has to start."""

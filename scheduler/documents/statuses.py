@@ -1,0 +1,85 @@
+"""The status of the custom resources, which the leader writes."""
+
+import asyncio
+from typing import Any
+
+import structlog
+
+from scheduler.common.apiserver import errors, timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.documents import definitions, in_force, interfaces, objects, registry
+from scheduler.writer import fenced_client
+
+REFRESH_S = 5.0
+"""Between two looks at what a kind adds to the status, and between two tries of a write."""
+
+log = structlog.get_logger()
+
+
+async def keep(api: fenced_client.FencedClient, loop: interfaces.Loop, documents: in_force.Documents) -> None:
+    """Write each status that differs, until cancelled."""
+    said: set[str] = set()
+    while True:
+        documents.updated.clear()
+        failures = set()
+        for kind, resource in registry.RESOURCES.items():
+            store = loop.known.store[resource.name]
+            for key in list(store):
+                item = store.get(key)
+                if item is None or kind in documents.pending:
+                    continue
+                wanted = status(loop, documents.resources[kind], item)
+                if wanted != item.get("status"):
+                    failures.add(await _write(api, resource.path(key[1], "status"), kind.name, item, wanted))
+        for problem in sorted(failures - said - {""}):
+            log.warning("status of a document not written", problem=problem)
+        said = failures
+        exist = any(loop.known.store[resource.name] for resource in registry.RESOURCES.values())
+        try:
+            async with asyncio.timeout(REFRESH_S if exist else None):
+                await documents.updated.wait()
+        except TimeoutError:
+            continue
+
+
+async def _write(api: fenced_client.FencedClient, path: str, kind: str, item: JsonDict, wanted: JsonDict) -> str:
+    """Write over the version that was evaluated, so that a former leader can't undo anything; return a problem or ""."""
+    try:
+        await api.replace(path, item | {"kind": kind, "status": wanted})
+    except (errors.Conflict, errors.NotFound):
+        return ""  # the watch brings the newer version
+    except (*errors.FAILED, fenced_client.Fenced) as error:
+        return fenced_client.in_words(error)
+    return ""
+
+
+def status(loop: interfaces.Loop, evaluated: objects.Objects[Any], item: JsonDict) -> JsonDict:
+    """Return the status that an object should have."""
+    name, generation = item["metadata"]["name"], item["metadata"].get("generation", 0)
+    version, problem = evaluated.accepted.get(name), evaluated.problems.get(name)
+    fields: JsonDict = {"observedGeneration": generation}
+    condition = {
+        "type": definitions.ACCEPTED,
+        "status": "True",
+        "reason": "InForce",
+        "message": "The spec is in force.",
+    }
+    if problem:
+        stays = f"Generation {version.generation} stays in force." if version else "No version of it is in force."
+        condition |= {"status": "False", "reason": "Invalid", "message": f"{problem}. {stays}"}
+    if version is not None:
+        fields |= {"accepted": version.spec, "acceptedGeneration": version.generation}
+        if evaluated.kind.status is not None:
+            own = evaluated.kind.status(loop, name, version.value)
+            fields |= {key: value for key, value in own.items() if value is not None}
+    before = (item.get("status") or {}).get("conditions") or ()
+    since = {(each["type"], each["status"]): each.get("lastTransitionTime") for each in before}
+    fields["conditions"] = [
+        {
+            **each,
+            "observedGeneration": generation,
+            "lastTransitionTime": since.get((each["type"], each["status"])) or timestamps.timestamp(),
+        }
+        for each in (condition, *fields.get("conditions", ()))
+    ]
+    return fields

@@ -1,0 +1,91 @@
+"""``ScoringPolicy`` as people write it: a preset with changes, and whom it applies to."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+import pydantic
+
+from scheduler.common import bad_input, document
+from scheduler.placement import scoring_policies
+
+
+class AppliesTo(pydantic.BaseModel):
+    """Who gets this policy without naming it. A workload's annotation goes first, then its tenant, then the cluster."""
+
+    model_config = document.STRICT
+
+    cluster: Annotated[bool, pydantic.Field(strict=True)] = pydantic.Field(
+        False, description="Whether it is the default of the cluster, in place of --policy. Only one policy may be."
+    )
+    tenants: tuple[Annotated[str, pydantic.Field(min_length=1)], ...] = pydantic.Field(
+        (), description="Tenants whose default it is. A tenant may be listed in one policy."
+    )
+
+
+class Spec(pydantic.BaseModel):
+    """Rules and weights. Each place that fits costs the sum of weight times term, and the cheapest one is chosen."""
+
+    model_config = document.STRICT
+
+    applies_to: AppliesTo = AppliesTo()
+    pods: scoring_policies.PodScoring = scoring_policies.PodScoring()
+    gangs: scoring_policies.GangScoring = scoring_policies.GangScoring()
+
+
+class _Document(pydantic.BaseModel):
+    model_config = document.STRICT
+
+    api_version: Literal["muster.dev/v1alpha1"] = "muster.dev/v1alpha1"
+    kind: Literal["ScoringPolicy"] = "ScoringPolicy"
+    metadata: scoring_policies.Metadata
+    spec: Spec = Spec()
+
+
+@dataclass(frozen=True, slots=True)
+class Scoped:
+    """A policy, and who gets it without naming it."""
+
+    policy: scoring_policies.ScoringPolicy
+    cluster: bool = False
+    tenants: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return self.policy.metadata.name
+
+
+def checked(source: document.Document) -> Scoped:
+    """Return the policy of a document.
+
+    Raises
+    ------
+    BadInput
+    """
+    written = document.as_written(source).check(_Document)
+    spec = scoring_policies.Spec(pods=written.spec.pods, gangs=written.spec.gangs)
+    scope = written.spec.applies_to
+    return Scoped(scoring_policies.ScoringPolicy(metadata=written.metadata, spec=spec), scope.cluster, scope.tenants)
+
+
+def check_scope(policy: Scoped, others: Iterable[Scoped], error: type[bad_input.BadInput]) -> None:
+    """Raise `error` if the cluster or a tenant would have two policies."""
+    for other in others:
+        remedy = f"remove it from spec.appliesTo of {other.name} first"
+        if policy.cluster and other.cluster:
+            problem = f"ScoringPolicy {other.name} applies to the cluster already"
+            raise error(problem, field="spec.appliesTo.cluster", remedy=remedy)
+        if shared := [tenant for tenant in policy.tenants if tenant in other.tenants]:
+            problem = f"ScoringPolicy {other.name} applies to the tenant {shared[0]} already"
+            raise error(problem, field="spec.appliesTo.tenants", remedy=remedy)
+
+
+def assignment(objects: Iterable[Scoped], file: Scoped | None = None) -> scoring_policies.Assignment:
+    """Return who gets which policy. That of ``--policy`` is for the cluster, unless an object is."""
+    by_name = sorted(objects, key=lambda each: each.name)
+    cluster = next((each for each in by_name if each.cluster), file)
+    return scoring_policies.Assignment(
+        scoring_policies.plain(cluster.policy) if cluster else None,
+        {each.name: scoring_policies.plain(each.policy) for each in by_name},
+        {tenant: each.name for each in by_name for tenant in each.tenants},
+    )

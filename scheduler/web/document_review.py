@@ -1,0 +1,36 @@
+"""Refuses a muster.dev document when it is applied, for the reason for which the control loop would refuse it."""
+
+from scheduler.common import bad_input
+from scheduler.common.http import admission_review, extender_messages
+from scheduler.documents import interfaces, objects, registry
+from scheduler.model import names
+
+Present = tuple[interfaces.Loop, interfaces.InForce]
+"""The control loop of this replica, and its documents."""
+
+
+def decided(present: Present | None, body: bytes | bytearray) -> bytes:
+    """Return the answer to an AdmissionReview. A replica that is not synced checks the object by itself.
+
+    Raises
+    ------
+    BadRequest
+    """
+    asked = admission_review.read(body)
+    kind = next((kind for kind in registry.RESOURCES if kind.name == asked.kind.kind), None)
+    if kind is None or asked.kind.group != names.GROUP:  # during an upgrade, the rule may be newer than this replica
+        return admission_review.allowed(asked.uid)
+    try:
+        item = admission_review.whole(asked)
+    except (KeyError, TypeError) as error:
+        raise extender_messages.BadRequest("request.object: it has no metadata") from error
+    name = item["metadata"]["name"] or f"{item['metadata'].get('generateName', '')}xxxxx"  # as long as a generated one
+    try:
+        value = kind.read_object(name, objects.spec_of(item))
+        if present is None:
+            return admission_review.allowed(asked.uid)
+        loop, in_force = present
+        kind.check(name, value, {other: each for other, each in in_force.objects(kind).items() if other != name})
+        return admission_review.allowed(asked.uid, warnings=kind.admit(loop, name, value))
+    except bad_input.BadInput as error:
+        return admission_review.denied(asked.uid, kind.refusal(name, error))

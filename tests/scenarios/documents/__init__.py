@@ -1,0 +1,1 @@
+"""Documents that change while the scheduler runs."""

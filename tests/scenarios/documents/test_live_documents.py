@@ -1,0 +1,157 @@
+"""Documents change under a running scheduler. A wrong one changes nothing, also for the next leader."""
+
+import asyncio
+import json
+from pathlib import Path
+
+import prometheus_client
+import pytest
+import yaml
+
+from scheduler.common import bad_input
+from scheduler.documents import files
+from scheduler.record import replays
+from scheduler.service import config
+from scheduler.web import document_review
+from tests.scenarios.documents.policy_objects import POLICIES, SPREAD, TYPO, accepted, apply, nodes_of_three
+from tests.support import live, scenarios
+
+
+def metric(town, kind, name):
+    registry: prometheus_client.CollectorRegistry = town.home.scheduler.meters.registry
+    return registry.get_sample_value("muster_document_accepted", {"kind": kind, "name": name})
+
+
+def recorded(town):
+    return town.store.get("configmaps", config.Config().namespace, files.RECORD)["data"]
+
+
+def test_a_policy_is_changed_mistyped_and_deleted_across_restarts(tmp_path, monkeypatch):
+    async def play(town):
+        assert await nodes_of_three(town) == 1
+        await apply(town, "ours", SPREAD | {"appliesTo": {"cluster": True}})
+        assert accepted(town, "ours") == ("True", "The spec is in force.")
+        assert await nodes_of_three(town) == 3
+
+        await apply(town, "ours", TYPO | {"appliesTo": {"cluster": True}})
+        for _ in range(2):
+            verdict, message = accepted(town, "ours")
+            assert verdict == "False" and metric(town, "ScoringPolicy", "ours") == 0
+            assert message.startswith("ScoringPolicy ours, field spec.pods") and "bandwith" in message
+            assert message.endswith("Generation 1 stays in force.")
+            assert await nodes_of_three(town) == 3
+            assert replays.replay(tmp_path / "log").difference is None
+            await town.restart()
+
+        town.delete(POLICIES, "ours")
+        assert await nodes_of_three(town) == 1
+        assert metric(town, "ScoringPolicy", "ours") is None
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", audit_folder=str(tmp_path / "log"))
+
+
+def test_a_second_policy_for_the_cluster_waits_until_the_first_is_gone(tmp_path, monkeypatch):
+    async def play(town):
+        await apply(town, "old", SPREAD | {"appliesTo": {"cluster": True}})
+        await apply(town, "new", {"appliesTo": {"cluster": True}})
+        await town.restart()
+        assert await nodes_of_three(town) == 3
+        assert "ScoringPolicy old applies to the cluster already" in accepted(town, "new")[1]
+        town.delete(POLICIES, "old")
+        assert await nodes_of_three(town) == 1
+        assert accepted(town, "new")[0] == "True"
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def test_without_the_crd_the_scheduler_works(tmp_path, monkeypatch):
+    async def play(town):
+        assert await nodes_of_three(town) == 1
+        assert POLICIES not in town.home.scheduler.loop.known.store.served
+
+    monkeypatch.setattr(live, "DOCUMENT_CRDS", [])
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+def policy(rule):
+    return {"kind": "ScoringPolicy", "metadata": {"name": "file"}, "spec": {"pods": {"rule": rule}}}
+
+
+def quotas(gpus):
+    return {"kind": "Quotas", "spec": {"tenants": [{"name": "ml", "nominal": gpus}]}}
+
+
+def fabric(level):
+    return {"kind": "FabricPaths", "levels": [level], "nodes": dict.fromkeys(["gpu-0"], ("a",))}
+
+
+FILES = {
+    "policy": (policy, "packing", "random", "pakcing", lambda machine: machine.scoring.policy.spec.pods.rule),
+    "quotas": (quotas, 8, 16, -1, lambda machine: machine.ledger.quotas["ml"].nominal),
+    "fabric": (fabric, "row", "hall", "node", lambda machine: machine.scoring.topology.tree.levels[1]),
+}
+"""By option: the document of a value; a first, a second and a wrong value; the value that the machine has."""
+
+
+@pytest.mark.parametrize("option", FILES)
+def test_a_file_is_followed_and_its_last_good_version_outlasts_a_restart(tmp_path, monkeypatch, option):
+    made, first, second, wrong, present = FILES[option]
+    path = tmp_path / "document.yaml"
+
+    async def play(town):
+        def write(value):
+            text = json.dumps({"apiVersion": "muster.dev/v1alpha1", **made(value)})
+            path.write_text(yaml.safe_dump(json.loads(text.replace("gpu-0", scenarios.nodes(town)[0]))))
+
+        async def becomes(value):
+            write(value)
+            await asyncio.sleep(3 * files.REREAD_S)
+            return present(scenarios.machine(town))
+
+        write(first)
+        town.settings[option] = str(path)
+        await town.restart()
+        assert present(scenarios.machine(town)) == first
+        assert await becomes(second) == second
+        assert await becomes(wrong) == second
+        assert recorded(town)[option + files.PROBLEM].startswith(f"{path}, line ")
+        await town.restart()
+        assert present(scenarios.machine(town)) == second
+        assert metric(town, made(first)["kind"], str(path)) == 0
+        assert await becomes(first) == first
+        assert recorded(town) == {option: path.read_text()}
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+async def test_a_file_that_was_never_right_stops_the_start(tmp_path: Path):
+    (tmp_path / "quotas.yaml").write_text("kind: Quotas\n")
+    mounted = files.Files.of(dict(config.Config(quotas=str(tmp_path / "quotas.yaml"))))
+    async with live.cluster(tmp_path, "") as home:
+        with pytest.raises(bad_input.BadInput, match=r"quotas\.yaml, line 1, field apiVersion: this field is missing"):
+            await mounted.begin(home.api)
+
+
+def review(present, name, spec):
+    kind = {"group": "muster.dev", "version": "v1alpha1", "kind": "ScoringPolicy"}
+    item = {"metadata": {"name": name, "labels": {"team": "platform"}}, "spec": spec}
+    request = {"uid": "1", "kind": kind, "operation": "CREATE", "object": item}
+    body = json.dumps({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request})
+    answer = json.loads(document_review.decided(present, body.encode()))["response"]
+    return "" if answer["allowed"] else answer["status"]["message"]
+
+
+def test_the_webhook_refuses_what_the_loop_would(tmp_path, monkeypatch):
+    async def play(town):
+        await apply(town, "theirs", {"appliesTo": {"tenants": ["ml"]}})
+        present = town.home.scheduler.loop, town.home.scheduler.loop.documents
+        assert review(present, "theirs", {"appliesTo": {"tenants": ["ml", "web"]}}) == ""
+        assert review(present, "empty", None) == ""
+        for number, spec in enumerate((TYPO, {"pod": {}}, {"appliesTo": {"tenants": ["ml"]}})):
+            said = review(present, f"p{number}", spec)
+            await apply(town, f"p{number}", spec)
+            assert said.startswith(f"ScoringPolicy p{number}, field spec.")
+            assert accepted(town, f"p{number}") == ("False", f"{said}. No version of it is in force.")
+        assert review(None, "p0", TYPO) == review(present, "p0", TYPO)
+
+    scenarios.run(tmp_path, monkeypatch, play)
