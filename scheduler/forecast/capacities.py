@@ -127,7 +127,7 @@ def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equa
     later = next_capacity.find(machine, copies)
     if later is None:
         return counted
-    if alone.next_tick() <= later.time or next_capacity.is_contested(machine, later):
+    if min(alone.next_tick(), machine.next_deadline()) <= later.time or next_capacity.is_contested(machine, later):
         return None
     return replace(counted, after=next_capacity.users(machine, later), wait_s=later.time - machine.now)
 

@@ -150,6 +150,8 @@ def _rests(machine: decision_machine.Machine) -> bool:
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return False
+    if machine.held.past_soft_limit or machine.reservations.of(Purpose.CALENDAR):
+        return False
     if any(each.owner.name in machine.held for each in machine.reservations) or machine.next_tick() <= now:
         return False
     quota = machine.reservations.of(Purpose.QUOTA)

@@ -69,11 +69,12 @@ class Future:
     def steps(self) -> Iterator[tuple[float, list[str]]]:
         """Yield the time of each event from now on, with the gangs that start then, until nothing runs any more."""
         coming = next(self.arrivals, None)
-        while self._ends:
+        while self._ends or self.machine.next_deadline() < math.inf:
             tick, arrives = self.machine.next_tick(), math.inf if coming is None else coming[0]
-            if tick < min(arrives, self._ends[0][0]):
+            ends = self._ends[0][0] if self._ends else math.inf
+            if tick < min(arrives, ends):
                 yield self._handle(events.Tick(), tick)
-            elif coming is not None and arrives < self._ends[0][0]:
+            elif coming is not None and arrives < ends:
                 yield self._handle(events.GangSubmitted(coming[1]), arrives)
                 coming = next(self.arrivals, None)
             else:
@@ -94,6 +95,8 @@ class Future:
                 self.machine.handle(events.Bound(effect.gang.name), self.now)
                 self._expect(effect.gang, effect.decision, 0.0)
                 names.append(effect.gang.name)
+            elif isinstance(effect, effects.Evict) and effect.reason is effects.Eviction.TIME_LIMIT:
+                self.machine.handle(events.GangCancelled(effect.gang.name), self.now)
         return self.now, names
 
     def _follow(self) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
-from scheduler.gang import effects, holdings, queue_config, quotas, shared_budgets
+from scheduler.gang import effects, holdings, queue_config, quotas, run_limits, shared_budgets
 from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
@@ -91,6 +91,8 @@ class Holders:
     shared : SharedBudgets
     held_back : Gang or None
         The gang for which capacity is looked for, if its tenant's quota is used up: lower-priority ones of the tenant leave.
+    overran : collection of str
+        See `MachineState.overran`.
     """
 
     held: holdings.Holdings
@@ -101,13 +103,35 @@ class Holders:
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
+    overran: Collection[str] = ()
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Return a gang that holds devices as a possible victim; `as_if` has the priority by which it is eligible."""
         broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
         cost = self.lost_gpu_s(gang.name) + broken * BUDGET_GPU_S
         own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
+        if self.held[gang.name].past_soft_limit:
+            as_if = replace(as_if or gang, preemptible=True)
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
+
+    def past_soft_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
+        """Return the gangs past their soft time limit that yield to one: of no higher priority, and within no other's quota.
+
+        A gang that had to yield so itself gets none, or two long ones would evict each other for ever.
+        """
+        if not self.held.past_soft_limit or run_limits.workload(gang) in self.overran:
+            return []
+        ledger, staying = self.ledger, {gang.name, *pool_replicas.warm(self.held)}
+
+        def yields(holding: holdings.Holding) -> bool:
+            tenant = holding.gang.tenant
+            open_ = not ledger.quotas or tenant == gang.tenant or (self.held_back is None and ledger.borrows(tenant))
+            return open_ and holding.may_leave and holding.gang.as_victim <= gang.priority
+
+        able = filter(yields, (self.held[name] for name in sorted(self.held.past_soft_limit - staying)))
+        return [
+            self.running(each.gang, replace(each.gang, priority=gang.priority - 1, top_priority=None)) for each in able
+        ]
 
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return the quota that a gang gives back to the one that is held back."""
@@ -140,7 +164,11 @@ class Holders:
         """
         if gang.has_pod_rules:
             return {}
-        partly = (holding.gang for holding in self.held if holding.gang.protected_pods and not holding.hangs)
+        partly = (
+            holding.gang
+            for holding in self.held
+            if holding.gang.protected_pods and not (holding.hangs or holding.protected)
+        )
         able = (self.elastic(self.running(replace(other, preemptible=True))) for other in partly)
         return {each.whole.gang.name: each.beyond(0) for each in able if each is not None}
 
@@ -163,7 +191,7 @@ class Holders:
 def victim_sets(
     gang: gangs.Gang, holders: Holders, widely: bool = False, shrink: bool = False
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
-    """Yield who may be evicted for a gang: first lower priorities, then what other tenants borrowed.
+    """Yield who may be evicted for a gang: those past their soft limit, lower priorities, then what others borrowed.
 
     With quotas priority counts inside a tenant only: across tenants it could undo a reclaim for ever. What was borrowed is
     taken back from the least important gangs first: each set has the gangs of one more priority, up to the gang's own.
@@ -189,8 +217,11 @@ def victim_sets(
         and holding.gang.as_victim < gang.priority
         and (not ledger.quotas or holding.gang.tenant == gang.tenant)
     ]
-    if lower:
-        yield effects.Eviction.PREEMPTED, lower
+    if overrun := holders.past_soft_limit(gang):
+        yield effects.Eviction.PREEMPTED, overrun
+    first = {each.gang.name for each in overrun}
+    if further := [each for each in lower if each.gang.name not in first]:
+        yield effects.Eviction.PREEMPTED, overrun + further
     leaving = [] if holders.held_back is None else lower
     if leaving:
         ledger = ledger.copy()

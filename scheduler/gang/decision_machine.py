@@ -11,7 +11,7 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements, serving
+from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements, run_limits, serving
 from scheduler.gang.constraints import (
     faster_placements,
     growing_gangs,
@@ -25,9 +25,9 @@ from scheduler.gang.constraints import (
 )
 from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.replacements import Kept
-from scheduler.gang.reservations import followed_gangs, reserved_capacity
+from scheduler.gang.reservations import calendars, followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
-from scheduler.model import gangs, reasons
+from scheduler.model import gangs, reasons, time_limits
 from scheduler.placement import engine, placements, scorings
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
@@ -45,6 +45,9 @@ VICTIMS = 32
 
 DOUBLINGS = 16
 """More lead beyond any bound, and after a thousand the number would be none that a float can have."""
+
+LIFTS_PROTECTION = events.Adopted | events.GangChanged | events.GangHangs | events.BudgetsChanged
+"""Events after which there may be a gang to evict from the nodes of an advance reservation."""
 
 
 @dataclass(slots=True, eq=False)
@@ -77,6 +80,8 @@ class Machine(machine_state.MachineState):
         self.preemptor = ""
         freed = self._expire(now)
         freed |= self._note(event, now)
+        if self.calendar.entries and isinstance(event, LIFTS_PROTECTION):
+            calendars.check_again(self)
         if freed:
             self.queue.unblock(self.snapshot.free_gpus)
         if freed or self._queued:
@@ -91,7 +96,12 @@ class Machine(machine_state.MachineState):
         """Return when a `Tick` is needed at the latest: the next expiry, end of a rest or search; infinite for never."""
         resting = min((until for until, _, _ in self._resting.values()), default=math.inf)
         reserved = min([each.until for each in self.reservations], default=math.inf) if self.reservations else math.inf
-        return min(resting, reserved, self.held.next_expiry(), self._search_at)
+        return min(resting, reserved, self.held.next_expiry(), self._search_at, self.next_deadline())
+
+    def next_deadline(self) -> float:
+        """Return the part of `next_tick` that time limits and advance reservations ask for."""
+        ends = (each.until for each in self.reservations.of(Purpose.CALENDAR).values())
+        return min(self.held.next_check(), self.calendar.check_at, *ends)
 
     def ages_at(self, after: float) -> float:
         """Return the first starvation deadline, or `needed_at` of a reservation, that comes after a time.
@@ -241,13 +251,17 @@ class Machine(machine_state.MachineState):
                 self.queue.forget()
                 self._best.clear()
                 return True
+            case events.CalendarChanged(wanted, epoch_s):
+                calendars.update(self, wanted, epoch_s)
+                self.queue.forget()
+                return True
             case events.RunTimesRestored(known):
                 self.runs.restore(known)
                 return False
             case events.QueueAged():
                 return True
             case _:
-                return self._wake(now)
+                return self._check_limits(now) | self._wake(now)
 
     def _occupy(self, event: events.Occupied) -> bool:
         free = False
@@ -282,6 +296,7 @@ class Machine(machine_state.MachineState):
     def _learn(self, name: str, now: float) -> None:
         """Remember how long a gang ran, unless it is not known that it ever did."""
         if name in self.held and self.held[name].expires == math.inf:
+            self.overran.pop(run_limits.workload(self.held[name].gang), None)
             self.runs.learn(self.held[name].gang, self.held[name].ran_s(now))
 
     def _forget(self, name: str) -> bool:
@@ -353,9 +368,27 @@ class Machine(machine_state.MachineState):
             self._search_at = math.inf
         return bool(rested) or search
 
+    def _check_limits(self, now: float) -> bool:
+        """Apply time limits and the calendar; return whether a gang was evicted, or may be now."""
+        reached = self.held.to_check(now)
+        for holding in reached:
+            gang, limits = holding.gang, self.limits(holding.gang)
+            if now < holding.started_at + limits.limit_s:
+                self.held.retime(run_limits.timed(holding, limits, now))
+                continue
+            self.release(gang.name)
+            self._resting[gang.name] = now + RETRY_MAX_S, gang, holding.number
+            why, limit = effects.Eviction.TIME_LIMIT, time_limits.duration(limits.limit_s)
+            self._out.append(effects.Evict(gang, holding.placement, why, self._because, detail=limit))
+        evicted = bool(reached or self.calendar.check_at <= now) and calendars.enforce(self, now)
+        return bool(reached) or evicted
+
     def _expire(self, now: float) -> bool:
         """Roll back starts that were not confirmed in time, and end the reservations that have expired."""
+        booked = len(self.reservations.of(Purpose.CALENDAR))
         expired = self.reservations.expire(now)
+        if len(self.reservations.of(Purpose.CALENDAR)) < booked:
+            calendars.review(self)
         unconfirmed = self.held.expired(now)
         for holding in unconfirmed:
             self.release(holding.gang.name)
@@ -786,6 +819,10 @@ class Machine(machine_state.MachineState):
                 self.evict(holding, effects.Eviction.NODE_FAILED, now)
         self._down.setdefault(node, set()).add(why)
         self.snapshot.set_up(row, False)
+        if any(
+            each.wanted.gpus and each.booking and node in each.booking.nodes for each in self.calendar.entries.values()
+        ):
+            calendars.review(self)
         return True
 
     def _mark_up(self, node: str, why: str) -> bool:
@@ -798,6 +835,8 @@ class Machine(machine_state.MachineState):
         del self._down[node]
         if node in self.scoring.topology.row:
             self.snapshot.set_up(self.scoring.topology.row[node], True)
+        if any(each.refusal for each in self.calendar.entries.values()):
+            calendars.review(self)
         return True
 
     def _device_failed(self, node: str, gpu: int, evict: bool, now: float) -> bool:
@@ -845,6 +884,8 @@ class Machine(machine_state.MachineState):
                 broken.append((holding, kept))
         self.take_down(self.snapshot)
         self.foreign.move(self.snapshot)
+        if self.calendar.entries:
+            calendars.review(self)
         for holding, kept in broken:  # once all others have what they hold
             self._mend(holding, kept, now)
         for entry in self.queue.in_order():

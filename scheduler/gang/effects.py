@@ -21,6 +21,9 @@ class Eviction(Enum):
     CLAIM_REPLACED = "ClaimReplaced"
     STALE_SUBGROUP = "SubgroupBelowMinimum"
     WEBHOOK_MISSED = "WebhookMissed"
+    TIME_LIMIT = "TimeLimitExceeded"
+    SOFT_LIMIT = "SoftTimeLimitExceeded"
+    RESERVED = "NodesReserved"
 
     def between(self, victim: gangs.Gang, successor: gangs.Gang) -> "Eviction":
         """Return why a gang leaves for another: a tenant reclaims nothing from itself."""
@@ -72,6 +75,8 @@ class Evict:
     Gangs that have neither quota for the other gang nor a node that it may use are not compared.
 
     `requested` is set in the answer to `events.EvictionRequested`, whose `detail` it repeats. That gang backs off first.
+    So does one at its time limit: the program around the machine cancels it meanwhile, unless it is a service. `detail` is that
+    limit, or the name of the advance reservation that needs its nodes.
     """
 
     gang: gangs.Gang

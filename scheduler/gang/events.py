@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, run_times
-from scheduler.model import gangs, node_admission
+from scheduler.model import advance_reservations, gangs, node_admission
 from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import snapshots
 
@@ -368,6 +368,20 @@ class PoliciesChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class CalendarChanged:
+    """These are all advance reservations from now on, the oldest first.
+
+    Attributes
+    ----------
+    epoch_s : float
+        Seconds since 1970 when the machine's time was 0.
+    """
+
+    reservations: tuple[advance_reservations.AdvanceReservation, ...]
+    epoch_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
 class RunTimesRestored:
     """How long gangs ran under earlier leaders."""
 
@@ -376,7 +390,7 @@ class RunTimesRestored:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed: reservations expire by it."""
+    """Time has passed: reservations start and expire by it, and gangs reach their time limits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -413,6 +427,7 @@ Event = (
     | TopologyChanged
     | QuotasChanged
     | PoliciesChanged
+    | CalendarChanged
     | RunTimesRestored
     | Tick
     | QueueAged
@@ -478,6 +493,8 @@ def describe(event: Event) -> str:
             return "quotas changed"
         case PoliciesChanged():
             return "scoring policies changed"
+        case CalendarChanged():
+            return "reservations changed"
         case RunTimesRestored():
             return "run times restored"
         case _:

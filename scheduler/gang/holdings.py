@@ -1,5 +1,6 @@
 """The gangs that hold devices, reserved or running, found by name, by node and by expiry."""
 
+import bisect
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
@@ -7,6 +8,9 @@ from dataclasses import dataclass, field, replace
 from scheduler.model import devices, gangs, nodes
 from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
+
+BELOW_ALL = 1 << 33
+"""More than any two priorities differ."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -31,6 +35,10 @@ class Holding:
         See `events.GangEnding`.
     hangs : bool
         See `events.GangHangs`.
+    protected, past_soft_limit : bool
+        Whether it has run for less than its minimum runtime, and for longer than its soft time limit.
+    check_at : float
+        When one of these changes, or it reaches its time limit.
     """
 
     gang: gangs.Gang
@@ -44,19 +52,32 @@ class Holding:
     saved_at: float = -math.inf
     ending: bool = False
     hangs: bool = False
+    protected: bool = False
+    past_soft_limit: bool = False
+    check_at: float = math.inf
+
+    @property
+    def started_at(self) -> float:
+        """Return when its time limits began to count."""
+        return self.since - self.earlier_s
 
     @property
     def may_leave(self) -> bool:
         """Return whether the gang can be evicted for another one."""
-        return self.gang.preemptible and not self.hangs
+        return (
+            (self.gang.preemptible or self.past_soft_limit) and not self.hangs and (self.ending or not self.protected)
+        )
 
     @property
     def importance(self) -> float:
         """Return the order in which victims are chosen.
 
-        A gang that ends anyway leaves before all others, and one that can't start elsewhere after those of its priority.
+        A gang that ends anyway leaves before all others, then those past their soft time limit. One that can't start
+        elsewhere leaves after those of its priority.
         """
-        return -math.inf if self.ending else self.gang.priority + self.gang.resident / 2
+        if self.ending:
+            return -math.inf
+        return self.gang.priority + self.gang.resident / 2 - BELOW_ALL * self.past_soft_limit
 
     def ran_s(self, now: float) -> float:
         """Return for how long the gang has run."""
@@ -91,6 +112,8 @@ class Holdings:
     _by_name: dict[str, Holding] = field(default_factory=dict)
     _by_node: dict[int, dict[str, None]] = field(default_factory=dict)
     _expiring: set[str] = field(default_factory=set)
+    _checks: list[tuple[float, str]] = field(default_factory=list)
+    past_soft_limit: set[str] = field(default_factory=set)
 
     def __iter__(self) -> Iterator[Holding]:
         return iter(self._by_name.values())
@@ -106,7 +129,8 @@ class Holdings:
 
     def copy(self) -> "Holdings":
         """Return holdings of their own."""
-        return Holdings(dict(self._by_name), dict(self._by_node), set(self._expiring))
+        timers = set(self._expiring), list(self._checks), set(self.past_soft_limit)
+        return Holdings(dict(self._by_name), dict(self._by_node), *timers)
 
     def add(self, holding: Holding) -> None:
         """Add a gang that took its devices."""
@@ -115,13 +139,41 @@ class Holdings:
         self._enter(name, holding.placement)
         if holding.expires < math.inf:
             self._expiring.add(name)
+        self._set_timer(holding)
 
     def remove(self, name: str) -> Holding:
         """Take a gang out."""
         holding = self._by_name.pop(name)
         self._leave(name, holding.placement)
         self._expiring.discard(name)
+        self._clear_timer(holding)
         return holding
+
+    def retime(self, holding: Holding) -> None:
+        """Replace a holding with one that differs in what follows from its time limits."""
+        self._clear_timer(self._by_name[holding.gang.name])
+        self._by_name[holding.gang.name] = holding
+        self._set_timer(holding)
+
+    def next_check(self) -> float:
+        """Return the earliest `Holding.check_at`."""
+        return self._checks[0][0] if self._checks else math.inf
+
+    def to_check(self, now: float) -> list[Holding]:
+        """Return the holdings whose `Holding.check_at` has come, in that order."""
+        count = bisect.bisect(self._checks, now, key=lambda check: check[0])
+        return [self._by_name[name] for _, name in self._checks[:count]]
+
+    def _set_timer(self, holding: Holding) -> None:
+        if holding.check_at < math.inf:
+            bisect.insort(self._checks, (holding.check_at, holding.gang.name))
+        if holding.past_soft_limit:
+            self.past_soft_limit.add(holding.gang.name)
+
+    def _clear_timer(self, holding: Holding) -> None:
+        if holding.check_at < math.inf:
+            del self._checks[bisect.bisect_left(self._checks, (holding.check_at, holding.gang.name))]
+        self.past_soft_limit.discard(holding.gang.name)
 
     def confirm(self, name: str) -> None:
         """Turn a reservation into a running gang."""

@@ -22,6 +22,7 @@ from scheduler.gang import (
     quotas,
     refusal_changes,
     replacements,
+    run_limits,
     run_times,
     shared_budgets,
 )
@@ -42,7 +43,7 @@ from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import bulk, plugin_gpus, snapshots
+from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots
 
 KNOWN = 1000
 """Kinds of gangs of which the best bandwidth is kept."""
@@ -95,6 +96,10 @@ class MachineState:
         What was read of `held` for a question; no decision rests on it.
     lasts_s : dict of str to float
         The run times that set the deadlines of gangs, where they brought one; see `events.GangSubmitted`.
+    calendar : Calendar
+        Advance reservations. Those that are booked are among the `reservations` too.
+    overran : dict of str to None
+        The latest workloads that were preempted past their soft time limit, and have not finished since.
     """
 
     scoring: scorings.Scoring
@@ -131,6 +136,8 @@ class MachineState:
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
     lasts_s: dict[str, float] = field(default_factory=dict)
     hidden_as: dict[str, tuple[tuple[str, ...], float]] = field(default_factory=dict)
+    calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
+    overran: dict[str, None] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.snapshot = snapshots.empty(self.scoring.topology)
@@ -183,7 +190,7 @@ class MachineState:
         gang = blocking_gangs.opened(gang, gone) if gone else gang
         if key is None:  # the search for a gang that waits keeps these rules itself
             gang = excluded_domains.exclude_by_role(gang, staying, fleet)
-            reserved = self._against_growth(gang)
+            reserved = [*self._against_growth(gang), *self.calendar_against(gang)]
         else:
             reserved = self.nodes_against(gang, key, lasts_s)
             gang = self.ledger.startable(gang, own=bool(gone) or self._owners_wait(gang))
@@ -242,7 +249,41 @@ class MachineState:
             return []
         entry = self.queue.waiting.get(gang.name)
         lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-        return self.reservations.nodes_against(gang, self.standing(gang, key), lasts_s, self.now)
+        by_place = self.reservations.nodes_against(gang, self.standing(gang, key), lasts_s, self.now)
+        return by_place + self.calendar_against(gang)
+
+    def calendar_against(self, gang: gangs.Gang) -> list[Reservation]:
+        """Return the advance reservations on whose nodes a gang may not get devices now.
+
+        One that runs there already may replace its pods until the start.
+        """
+        if not self.reservations.of(Purpose.CALENDAR):
+            return []
+        holding = self.held[gang.name] if gang.name in self.held else None  # noqa: SIM401
+        ran_s, own = (holding.ran_s(self.now), self._nodes(holding.placement.grants)) if holding else (0.0, [])
+        run_s, left_s = self.known_run_s(gang) - ran_s, self.limits(gang).limit_s - ran_s
+        tenants = self.lineage(gang.tenant)
+        found = self.reservations.calendar_against(tenants, run_s if run_s > 0 else math.inf, left_s, self.now)
+        return [each for each in found if each.needed_at <= self.now or each.nodes.isdisjoint(own)]
+
+    def is_reserved_against(self, placement: placements.Placement) -> bool:
+        """Return whether a running gang would be on nodes of an advance reservation if it started anew in a place."""
+        against = self.calendar_against(replace(placement.gang, name=""))
+        return any(not each.nodes.isdisjoint(self._nodes(placement.grants)) for each in against)
+
+    def known_run_s(self, gang: gangs.Gang) -> float:
+        """Return the run time that a gang declares, else the longest of its likes; infinite where that would be a guess."""
+        if gang.expected_s or gang.serves or not self.runs.tells_of(gang):
+            return gang.expected_s or math.inf
+        return max([1.0, *(self.runs.nearest(gang) or [math.inf])])
+
+    def lineage(self, tenant: str) -> tuple[str, ...]:
+        """Return a tenant and those above it, the nearest first."""
+        return (tenant,)
+
+    def limits(self, gang: gangs.Gang) -> run_limits.Limits:
+        """Return the time limits of a gang."""
+        return run_limits.of(gang, self.config.limits)
 
     def quota_against(self, entry: queues.Waiting) -> Reservation | None:
         """Return the reservation whose quota a waiting gang may not use up, although its tenant may have it."""
@@ -265,7 +306,8 @@ class MachineState:
 
     def left_s(self, gang: gangs.Gang, ran_s: float) -> float:
         """Return for how much longer a gang is expected to run."""
-        return deadlines.left_s(self.runs.expected_s(gang, ran_s), ran_s)
+        left_s = deadlines.left_s(self.runs.expected_s(gang, ran_s), ran_s)
+        return min(left_s, deadlines.left_s(self.limits(gang).limit_s, ran_s))
 
     def hidden_grants(self) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
         """Yield the hidden gangs whose end gives something back, each with that."""
@@ -399,7 +441,7 @@ class MachineState:
     def place(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | reasons.Rejection:
         """Ask the engine for places for a gang that waits, and for which some others have left."""
         search, gang = self.search_for(entry.gang), self.asked_whole(entry, gone)
-        answer = separate_roles.place(search, gang, self.held)
+        gang, answer = self._on_booked_nodes(search, gang) or (gang, separate_roles.place(search, gang, self.held))
         if isinstance(answer, placements.Placement):
             gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, self.held)
             past = self.past_replicas.of(gang.replica, self.now) if gang.replica else ()
@@ -409,6 +451,19 @@ class MachineState:
         if isinstance(answer, reasons.Rejection):
             return answer
         return followed_gangs.leaders(entry.gang, answer, self.scoring, self.tiers)
+
+    def _on_booked_nodes(
+        self, search: searches.Search, gang: gangs.Gang
+    ) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
+        """Return a gang confined to the nodes that its tenant has reserved now, and its place there; None if it has none."""
+        booked = self.reservations.of(Purpose.CALENDAR).values()
+        own = [each for each in booked if each.needed_at <= self.now and each.owner.tenant in self.lineage(gang.tenant)]
+        if not own:
+            return None
+        confined = gangs.closed_to(gang, set(self.scoring.topology.row).difference(*(each.nodes for each in own)))
+        answer = separate_roles.place(search, confined, self.held)
+        whole = isinstance(answer, placements.Placement) and len(answer.grants) == gang.size
+        return (confined, answer) if whole else None
 
     def asked_whole(self, entry: queues.Waiting, gone: Collection[str] = ()) -> gangs.Gang:
         """Return a gang that waits as the engine is asked for it, with the followers that its leaders will have."""
@@ -451,7 +506,14 @@ class MachineState:
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
         return capacity_search.Holders(
-            self.held, self.ledger, before, self.budgets, now=now, shared=self.common_budgets, held_back=held_back
+            self.held,
+            self.ledger,
+            before,
+            self.budgets,
+            now=now,
+            shared=self.common_budgets,
+            held_back=held_back,
+            overran=self.overran,
         )
 
     def why(self, name: str) -> reasons.Rejection | None:
@@ -473,8 +535,30 @@ class MachineState:
         if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.reservations.of(Purpose.QUOTA):
             refused = refused.followed_by(causes.QUOTA_RESERVED)
         refused = self._confined(entry.gang, refused)
+        if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
+            refused = refused.followed_by(*self.calendar_causes(entry.gang))
         own = self.reservations.of(Purpose.STARVING).get(entry.gang.name) if self.config.mode == "quick" else None
         return replace(refused.followed_by(own.cause) if own and own.nodes else refused, gang=entry.gang.name)
+
+    def calendar_causes(self, gang: gangs.Gang) -> Iterator[Cause]:
+        """Yield the advance reservations that keep a gang off nodes which it could use otherwise."""
+        fleet = self.scoring.topology
+        for each in self.calendar_against(gang):
+            name, usable = each.owner.name, admissions.of_any_pod(fleet, gang).lasting
+            booking, nodes = (
+                self.calendar.entries[name].booking,
+                sum(bool(usable[fleet.row[node]]) for node in each.nodes if node in fleet.row),
+            )
+            if booking is not None and nodes:
+                started = each.needed_at <= self.now
+                yield Cause.of(
+                    "AdvanceReservation",
+                    name=name,
+                    nodes=nodes,
+                    tenant=booking.tenant,
+                    start=None if started else booking.start,
+                    end=booking.end,
+                )
 
     def _confined(self, gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
         """Return a refusal that does not speak of the whole fleet where only the gang's assigned places were tried."""
@@ -659,7 +743,7 @@ class MachineState:
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
         self.ledger.charge(holding.counted(), +1)
-        self.held.add(holding)
+        self.held.add(run_limits.timed(holding, self.limits(holding.gang), self.now))
 
     def forget_hidden(self, name: str) -> bool:
         """Count a gang no more whose devices are not published; return whether it was one."""
@@ -742,16 +826,23 @@ class MachineState:
         """Return the names of the nodes of some grants, sorted."""
         return sorted({self.scoring.topology.nodes[grant.node].name for grant in grants})
 
-    def evict(self, holding: holdings.Holding, why: effects.Eviction, now: float, spared: str = "") -> None:
+    def evict(
+        self, holding: holdings.Holding, why: effects.Eviction, now: float, spared: str = "", detail: str = ""
+    ) -> None:
         """Take a gang's devices away and queue it again in its old place."""
         lost_gpu_s = self.holders(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
-        self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "")
+        self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "", detail)
 
     def preempt(
         self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float, spared: str = ""
     ) -> None:
         """Shrink a gang to some pods, or evict it if that is 0."""
+        if holding.past_soft_limit and not holding.ending:
+            why = effects.Eviction.SOFT_LIMIT
+            self.overran[run_limits.workload(holding.gang)] = None
+            if len(self.overran) > run_limits.REMEMBERED:
+                del self.overran[next(iter(self.overran))]
         if pods:
             self.shrink(holding, pods, why, now)
         else:
@@ -769,12 +860,20 @@ class MachineState:
         self._out.append(effects.Refill(gang, rest, (), self.decisions, self._because, tuple(range(pods)), why))
 
     def requeue(
-        self, holding: holdings.Holding, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
+        self,
+        holding: holdings.Holding,
+        why: effects.Eviction,
+        now: float,
+        lost_gpu_s: int = 0,
+        spared: str = "",
+        detail: str = "",
     ) -> None:
         """Queue a gang that has lost its devices, in its old place."""
         self.enqueue(holding.gang, holding.number, now)
         self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
-        self._out.append(effects.Evict(holding.gang, holding.placement, why, self._because, lost_gpu_s, spared))
+        self._out.append(
+            effects.Evict(holding.gang, holding.placement, why, self._because, lost_gpu_s, spared, detail=detail)
+        )
 
     def check_invariants(self) -> None:
         """Recompute the state from the held gangs and compare.

@@ -20,7 +20,11 @@ def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = Fa
             return other.as_victim < gang.priority
         return other.as_victim <= gang.priority and ledger.entitled(gang) and ledger.borrows(other.tenant)
 
-    able = (each.gang for each in machine.held if each.gang.preemptible or (partly and each.gang.protected_pods))
+    able = (
+        each.gang
+        for each in machine.held
+        if each.gang.preemptible or each.past_soft_limit or (partly and each.gang.protected_pods)
+    )
     return {other.name for other in able if yields(other)} | {each.gang.name for each in machine.held if each.ending}
 
 

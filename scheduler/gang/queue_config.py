@@ -4,6 +4,8 @@ import math
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, get_args
 
+from scheduler.model import time_limits
+
 Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
 """Which gangs may overtake the head of the queue.
 
@@ -69,6 +71,8 @@ class QueueConfig:
     least_bandwidth : int
         Percent of the bandwidth that a gang would have on the empty fleet: it waits for that until its starvation deadline.
         0 for any. Only where nobody has to leave for others, in the modes ``skip`` and ``quick``.
+    limits : TimeLimits
+        For the gangs of tenants that have none of their own.
     """
 
     mode: Mode = "skip"
@@ -84,6 +88,7 @@ class QueueConfig:
     _: KW_ONLY
     shrink: bool = False
     awaits_pods: bool = False
+    limits: time_limits.TimeLimits = time_limits.NONE
 
     def __post_init__(self) -> None:
         if self.mode not in get_args(Mode):

@@ -25,10 +25,10 @@ ShapeKey = tuple[
     tuple[gangs.LabelRule, ...],
     tuple[gangs.RolesApart, ...],
     bool,
-    int,
+    object,
 ]
 """Roles, constraint, minimum and domain; the tenant if quotas tell tenants apart; what it has to respect of other gangs;
-whether it is guaranteed; `Shape.lasts_s`.
+whether it is guaranteed; `Shape.lasts_s`, with all that advance reservations ask about if there are any.
 """
 
 Key = tuple[int, float, int]
@@ -136,6 +136,8 @@ class Queue:
         Gangs of two tenants are never of one shape.
     added : int
         Entries ever made.
+    by_run_time : bool
+        Neither are gangs that an advance reservation may treat differently.
     """
 
     by_tenant: bool = False
@@ -143,10 +145,11 @@ class Queue:
     shapes: dict[ShapeKey, Shape] = field(default_factory=dict)
     added: int = 0
     _order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
+    by_run_time: bool = False
 
     def copy(self) -> "Queue":
         """Return a queue of its own, with the same refusals."""
-        other = Queue(self.by_tenant, added=self.added)
+        other = Queue(self.by_tenant, added=self.added, by_run_time=self.by_run_time)
         other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
         for key, turn, entry in self._order:
             own = replace(entry, shape=other.shapes[entry.shape.key])
@@ -188,10 +191,11 @@ class Queue:
             shape.blocked, shape.refusal = False, None
             shape.last_answer = shape.last_question = -1, None
 
-    def regroup(self, by_tenant: bool) -> None:
-        """Keep the shapes of tenants apart from now on, or no more."""
-        if by_tenant != self.by_tenant:
-            self.by_tenant, self.shapes = by_tenant, {}
+    def regroup(self, by_tenant: bool, by_run_time: bool | None = None) -> None:
+        """Keep the shapes of tenants, or of run times, apart from now on, or no more; None leaves that as it is."""
+        wanted = by_tenant, self.by_run_time if by_run_time is None else by_run_time
+        if wanted != (self.by_tenant, self.by_run_time):
+            (self.by_tenant, self.by_run_time), self.shapes = wanted, {}
             for _, _, entry in self._order:
                 entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
                 self._join(entry)
@@ -256,13 +260,18 @@ class Queue:
             gang.label_rules,
             gang.roles_apart,
             gang.guaranteed and self.by_tenant,
-            lasts_s,
+            (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )
 
     def _join(self, entry: Waiting) -> None:
         """Put an entry in the line of its shape."""
         heapq.heappush(entry.shape.heap, (entry.key, entry.turn, entry))
         entry.shape.count += 1
+
+
+def _run_time(gang: gangs.Gang) -> tuple[object, ...]:
+    """Return what decides, beside its roles, whether a gang may use the nodes of an advance reservation."""
+    return gang.tenant, gang.template, gang.serves, gang.expected_s, gang.time_limit_s
 
 
 def _whole_gpus(gang: gangs.Gang) -> int:

@@ -101,7 +101,7 @@ class Service:
     def _serve(self) -> None:
         """Look at the queue once, as the mode says."""
         state, config = self.state, self.state.config
-        evicts = config.preempt or config.defragment
+        evicts = config.preempt or config.defragment or bool(state.held.past_soft_limit)
         if config.mode in ("skip", "quick") and not evicts:
             self._serve_shapes()
         elif config.mode == "fifo" and not evicts and not state.ledger.quotas:
@@ -212,8 +212,8 @@ class Service:
 
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether lower-priority gangs of its tenant may leave for a gang that the quota holds back."""
-        config = self.state.config
-        able = config.preempt and not (entry.gone or self.state.ledger.allows(entry.gang))
+        evicts = self.state.config.preempt or bool(self.state.held.past_soft_limit)
+        able = evicts and not (entry.gone or self.state.ledger.allows(entry.gang))
         return able and not self._leaves_quota(entry)
 
     def _leaves_quota(self, entry: queues.Waiting) -> bool:
@@ -301,7 +301,8 @@ class Service:
         """Preempt, reclaim or move for a gang; return whether it started."""
         state = self.state
         state.preemptor = ""
-        if not entry.gang.preempts:
+        refusal = entry.shape.refusal
+        if not entry.gang.preempts or (refusal is not None and refusal.reason is reasons.Reason.SLOW):
             return False
         search = victims.Preemptor(state, entry, self.now, self._try)
         if (started := search.preempt()) is not None:
@@ -329,6 +330,8 @@ class Service:
             free = state.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
             taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
             plan = plan if capacity_search.is_free(free, taken) else None
+        if plan is not None and any(state.is_reserved_against(move.placement) for move in plan.moves):
+            plan = None
         if plan is None or separate_roles.is_broken(fleet, entry.gang, plan.placement, state.held):
             entry.search_after = now + capacity_search.SEARCH_REST_S
             self.search_again_at = min(self.search_again_at, entry.search_after)

@@ -71,7 +71,9 @@ class Preemptor:
         ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
         self.only_ending = bool(ending) and held_back is None and self._fits(state.open_soon(gang, ending))
         sets = capacity_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
-        for reason, able in sets if state.config.preempt else ():
+        if not state.config.preempt:  # a soft time limit is a consent to preemption
+            sets = itertools.islice(sets, 1 if self.holders.past_soft_limit(gang) else 0)
+        for reason, able in sets:
             weaker = [each for each in able if state.held[each.gang.name].ending] if self.only_ending else able
             plan = self._choose(weaker) if weaker else None
             if plan is None:

@@ -28,6 +28,9 @@ EVICTIONS = {
     effects.Eviction.CLAIM_REPLACED: "a claim of it was replaced",
     effects.Eviction.WEBHOOK_MISSED: "they were created without Muster's webhook",
     effects.Eviction.STALE_SUBGROUP: "a subgroup is below its minimum while other gangs wait",
+    effects.Eviction.TIME_LIMIT: "it has reached its time limit",
+    effects.Eviction.SOFT_LIMIT: "it is past its soft time limit, and another gang waits",
+    effects.Eviction.RESERVED: "its nodes are reserved",
 }
 
 SPARED = {

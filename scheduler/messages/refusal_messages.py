@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from scheduler.gang import run_times
 from scheduler.gang.reservations import reserved_capacity
-from scheduler.messages import wording
+from scheduler.messages import calendar_messages, wording
 from scheduler.model import devices, gangs, node_admission, requests
 from scheduler.model.causes import Cause
 from scheduler.model.node_admission import Admission, Taint
@@ -124,6 +124,7 @@ def _gpus(milli: int) -> str:
 
 wording.define(
     ", ",
+    AdvanceReservation=calendar_messages.excluding,
     # Which pods were counted.
     Role="role {role}",
     Roles=lambda roles: f"{'roles ' + ' and '.join(roles) if roles else 'all roles'} together",

@@ -293,6 +293,8 @@ class Gang:
     parents : tuple of str
         The gangs of its workload among whose `Followers` its pods may count, the nearest first. The followers of a later
         stage of a JobSet have two: that stage, and the first.
+    time_limit_s, soft_limit_s : float
+        The hard and the soft time limit that it sets itself; 0 for none. See `time_limits.TimeLimits`.
 
     Raises
     ------
@@ -330,6 +332,8 @@ class Gang:
     stateful: bool = field(default=False, compare=False)
     separate_gpus: bool = False
     parents: tuple[str, ...] = ()
+    time_limit_s: float = 0.0
+    soft_limit_s: float = 0.0
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -31,6 +31,8 @@ SPREAD_MAX = "muster.dev/spread-max-pods"
 ALIKE = "muster.dev/match-attribute"
 SEPARATE_GPUS = "muster.dev/separate-gpus"
 EXPECTED_S = "muster.dev/expected-seconds"
+TIME_LIMIT = "muster.dev/time-limit"
+SOFT_TIME_LIMIT = "muster.dev/soft-time-limit"
 PREEMPTIBLE = "muster.dev/preemptible"
 CHECKPOINT = "muster.dev/last-checkpoint"
 

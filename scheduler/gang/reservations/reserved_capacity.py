@@ -5,16 +5,19 @@ A reservation holds no device. The other modules of this package decide when one
 
 import enum
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from scheduler.gang import queues, quotas
 from scheduler.model import gangs
+from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause
 
 NAMED = 4
 """Nodes that a message names; the others are counted."""
+
+AHEAD_OF_ALL: queues.Key = -(1 << 63), -math.inf, 0
 
 
 class Purpose(enum.StrEnum):
@@ -24,6 +27,7 @@ class Purpose(enum.StrEnum):
     QUOTA = enum.auto()  # quota for such gangs
     MISSING_PODS = enum.auto()  # nodes for the pods that a running gang asked for and did not get
     FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
+    CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
 
 
 class Policy(NamedTuple):
@@ -38,6 +42,7 @@ POLICIES = {
     Purpose.QUOTA: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=True),
     Purpose.MISSING_PODS: Policy(lambda owner, gang: gang.name == owner.name, stops_growth=False),
     Purpose.FOLLOWERS: Policy(lambda owner, gang: gang.follows(owner.name), stops_growth=False),
+    Purpose.CALENDAR: Policy(lambda owner, gang: gang.tenant == owner.tenant, stops_growth=False),
 }
 
 
@@ -65,6 +70,8 @@ class Reservation:
         For missing pods: as in `events.GangChanged`.
     pods : int
         For followers: how many are still to come.
+    drain_s : float
+        For the calendar: as in `AdvanceReservation`.
     """
 
     purpose: Purpose
@@ -77,6 +84,7 @@ class Reservation:
     until: float = math.inf
     stays: tuple[int, ...] = ()
     pods: int = 0
+    drain_s: float = 0.0
 
     @property
     def cause(self) -> Cause:
@@ -96,6 +104,32 @@ class Reservation:
         # Rounded, because the microseconds between events must not decide.
         backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3)
         return key > self.key and not backfills and not self.is_for(gang)
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An advance reservation in the calendar. With a `refusal`, the `booking` is what it had before."""
+
+    wanted: AdvanceReservation
+    booking: Booking | None = None
+    refusal: Cause | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Calendar:
+    """All advance reservations by name, the oldest first.
+
+    Attributes
+    ----------
+    epoch_s : float
+        Seconds since 1970 when the machine's time was 0.
+    check_at : float
+        When gangs may have to be evicted for one of them.
+    """
+
+    entries: Mapping[str, Entry] = field(default_factory=dict)
+    epoch_s: float = 0.0
+    check_at: float = math.inf
 
 
 def ahead_of_equals(gang: gangs.Gang) -> queues.Key:
@@ -151,6 +185,8 @@ class Reservations:
     def has_opened(self, before: "Reservations") -> bool:
         """Return whether a running gang may get more than before: nodes for its missing pods, or what stopped its growth."""
         short = before.of(Purpose.MISSING_PODS)
+        if before.of(Purpose.CALENDAR) != self.of(Purpose.CALENDAR):
+            return True
         if any(
             each.nodes and (name not in short or each.nodes != short[name].nodes)
             for name, each in self.of(Purpose.MISSING_PODS).items()
@@ -168,13 +204,33 @@ class Reservations:
         A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
         """
         found: list[Reservation] = []
-        for by_owner in filter(None, self._by_purpose.values()):
+        for by_owner in (
+            each for purpose, each in self._by_purpose.items() if each and purpose is not Purpose.CALENDAR
+        ):
             others = [each for each in by_owner.values() if each.nodes and each.excludes(gang, key, lasts_s, now)]
             own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
             found += (
                 replace(each, nodes=each.nodes - own) if own and each.key[0] == key[0] else each for each in others
             )
         return found
+
+    def calendar_against(self, tenants: Collection[str], run_s: float, left_s: float, now: float) -> list[Reservation]:
+        """Return the advance reservations that exclude a gang, whatever its place in the queue.
+
+        Parameters
+        ----------
+        tenants : collection of str
+            The gang's, and those above it.
+        run_s, left_s : float
+            In how long it is expected to end, and reaches its time limit; infinite where nothing tells.
+        """
+
+        def excludes(each: Reservation) -> bool:
+            ends_in_time = now + min(run_s, left_s) <= each.needed_at
+            far_off = run_s == math.inf and now < each.needed_at - each.drain_s
+            return not (ends_in_time or far_off or each.owner.tenant in tenants)
+
+        return list(filter(excludes, self._by_purpose[Purpose.CALENDAR].values()))
 
     def quota_against(self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float) -> Reservation | None:
         """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant."""
@@ -187,7 +243,8 @@ class Reservations:
 
     def may_favour(self, key: queues.Key) -> bool:
         """Return whether a gang with a place in the queue may get nodes that other gangs of its shape were refused."""
-        return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in self)
+        by_place = (each for each in self if each.purpose is not Purpose.CALENDAR)
+        return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in by_place)
 
     def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
         """Return the reservations that exclude more pods of a running gang above its minimum."""

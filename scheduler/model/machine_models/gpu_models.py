@@ -10,6 +10,7 @@ H100-80, H200); for the other products it is the profile's share of the memory t
 """
 
 import functools
+import re
 from collections.abc import Sequence
 from fractions import Fraction
 
@@ -205,6 +206,16 @@ def named(name: str) -> devices.GpuModel:
 
 
 @functools.cache
+def is_called(name: str, wanted: str) -> bool:
+    """Return whether the name of a GPU model has all words of another name, in any case.
+
+    >>> is_called("H100-SXM5-80GB", "h100"), is_called("GB200-186GB", "B200")
+    (True, False)
+    """
+    own, asked = (set(re.findall("[a-z0-9]+", each.lower())) for each in (name, wanted))
+    return asked <= own
+
+
 def part_of_gpu(profile: str) -> Fraction:
     """Return which part of a GPU's compute slices a MIG partition has, by the name of its profile; 1 where none is known."""
     if devices.BESIDE in profile:

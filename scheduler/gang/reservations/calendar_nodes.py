@@ -1,0 +1,109 @@
+"""Chooses the nodes of an advance reservation, or finds why it can't have any."""
+
+from collections.abc import Mapping, Set
+from dataclasses import dataclass
+
+import numpy as np
+
+from scheduler.model import node_admission
+from scheduler.model.advance_reservations import AdvanceReservation
+from scheduler.model.causes import Cause
+from scheduler.model.machine_models import gpu_models
+from scheduler.snapshot import admissions, snapshots, topologies, trees
+
+
+@dataclass(frozen=True, slots=True)
+class Circumstances:
+    """What the choice depends on beside the cluster.
+
+    Attributes
+    ----------
+    taken : mapping of node to str
+        Nodes that conflicting reservations have, with their names.
+    own : set of str
+        Nodes that it has already. They are chosen first.
+    busy : mapping of node row to int
+        1 where a gang would have to be evicted at the start, 2 where that one may not be. They are chosen last.
+    started : bool
+        Whether it is in use, and so stays in its domain.
+    """
+
+    taken: Mapping[str, str]
+    own: Set[str]
+    busy: Mapping[int, int]
+    started: bool
+
+
+def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circumstances) -> tuple[str, ...] | Cause:
+    """Return the names of the nodes, sorted, or the cause of a refusal."""
+    fleet = snapshot.topology
+    found = {name: _domains_called(name, fleet) for name in wanted.domains}
+    for name, paths in found.items():
+        if len(paths) > 1:
+            return Cause.of("DomainAmbiguous", domain=name, paths=paths)
+        if not paths and name not in given.own:
+            return Cause.of("DomainNotFound", domain=name)
+    if wanted.level and fleet.tree.level_index(wanted.level) is None:
+        return Cause.of("LevelNotFound", level=wanted.level, levels=fleet.tree.levels[1:])
+    gpus = _matching(wanted, fleet, [path for paths in found.values() for path in paths])
+    if not gpus:
+        return Cause("NoMatchingNodes")
+    free = {row: count for row, count in gpus.items() if fleet.nodes[row].name not in given.taken}
+    others = tuple(sorted({given.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
+    if not wanted.gpus:
+        return Cause.of("Overlap", reservations=others) if others else _names(fleet, list(gpus))
+    domains = _by_domain(wanted, fleet, {row: count for row, count in free.items() if snapshot.up[row]})
+    if given.started and (used := [rows for rows in domains if not given.own.isdisjoint(_names(fleet, rows))]):
+        domains = used
+
+    def cost(row: int) -> int:
+        return 0 if fleet.nodes[row].name in given.own else 1 + given.busy.get(row, 0)
+
+    def total(rows: list[int]) -> int:
+        return sum(gpus[row] for row in rows)
+
+    choices = []
+    for rows in (rows for rows in domains if total(rows) >= wanted.gpus):
+        ranked = sorted(rows, key=cost)
+        chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), wanted.gpus)) + 1]
+        choices.append((sum(map(cost, chosen)), total(rows), chosen))  # of equal ones the tightest domain
+    if choices:
+        return _names(fleet, min(choices)[-1])
+    most = max(map(total, domains), default=0)
+    return Cause.of("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
+
+
+def _domains_called(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
+    """Return the domain with a name, else those whose paths end with it."""
+    known = trees.vertices(fleet.tree)
+    return (name,) if name in known else tuple(path for path in known if path.endswith(f"/{name}"))
+
+
+def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]) -> dict[int, int]:
+    """Return the rows of the nodes that a reservation selects, each with its GPUs that count."""
+    mask = admissions.admitted(fleet, node_admission.Admission(wanted.selector)).selected
+    if wanted.domains:
+        inside = np.zeros_like(mask)
+        for rows in filter(None, (admissions.rows_of(fleet, name) for name in domains)):
+            inside[rows] = True
+        mask &= inside
+    gpus = {
+        row: sum(not wanted.gpu_model or gpu_models.is_called(gpu.model.name, wanted.gpu_model) for gpu in node.gpus)
+        for row, node in enumerate(fleet.nodes)
+        if mask[row]
+    }
+    return {row: count for row, count in gpus.items() if count or not (wanted.gpus or wanted.gpu_model)}
+
+
+def _by_domain(wanted: AdvanceReservation, fleet: topologies.Topology, rows: Mapping[int, int]) -> list[list[int]]:
+    """Group some nodes by the domains of the reservation's level."""
+    above = fleet.tree.ancestor[fleet.tree.level_index(wanted.level) or 0]
+    domains: dict[int, list[int]] = {}
+    for row in rows:
+        if above[row] >= 0:
+            domains.setdefault(int(above[row]), []).append(row)
+    return list(domains.values())
+
+
+def _names(fleet: topologies.Topology, rows: list[int]) -> tuple[str, ...]:
+    return tuple(sorted(fleet.nodes[row].name for row in rows))

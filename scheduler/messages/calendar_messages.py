@@ -1,0 +1,58 @@
+"""The words for advance reservations: why one is refused, and why a gang can't use its nodes."""
+
+import datetime
+from collections.abc import Sequence
+
+from scheduler.messages import wording
+from scheduler.model import names, reasons
+
+NAMED = 4
+"""Reservations, nodes and gangs that are named."""
+
+PROTECTIONS = {
+    "NotPreemptible": "not preemptible",
+    "DisruptionBudget": "protected by a PodDisruptionBudget or an annotation",
+    "MinRuntime": "within its minimum runtime",
+    "CooldownOrTerminating": "in its cooldown, or its pods do not terminate",
+}
+"""Why a gang stays on reserved nodes, by the codes of `calendars.protection`."""
+
+
+def moment(at_s: float) -> str:
+    """Write seconds since 1970 as the API server does.
+
+    >>> moment(1_700_000_000.9)
+    '2023-11-14T22:13:20Z'
+    """
+    return datetime.datetime.fromtimestamp(at_s, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def excluding(name: str, nodes: int, tenant: str, start: float | None, end: float) -> str:
+    """Say that a reservation keeps a gang off some nodes; `start` is None once it has started."""
+    held = f"Reservation {name} holds {reasons.counted(nodes, 'node')} for {f'tenant {tenant}' if tenant else 'maintenance'}"
+    if start is None:
+        return f"{held} until {moment(end)}"
+    remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it does"
+    return f"{held} from {moment(start)} until {moment(end)} and the gang is not known to end before then: {remedy}"
+
+
+def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str]) -> str:
+    where = f"no {level} has more than" if level else "the cluster has only"
+    others = f" beside Reservation {reasons.some(reservations, NAMED)}" if reservations else ""
+    lack = f"{where} {available} of the {wanted} GPUs on schedulable nodes that match{others}"
+    return f"{lack}; ask for fewer{', or for another time' if reservations else ''}"
+
+
+wording.define(
+    DomainNotFound="the cluster has no node or domain {domain}; `kubectl muster topology` lists them",
+    DomainAmbiguous=lambda domain, paths: (
+        f"several domains are called {domain}; write one of {reasons.some(paths, NAMED)}"
+    ),
+    LevelNotFound=lambda level, levels: f"the cluster has no level {level}; write one of {', '.join(levels)}",
+    NoMatchingNodes="no node with GPUs matches; check spec.nodeSelector, spec.domains and spec.gpuModel",
+    Overlap=lambda reservations: (
+        f"Reservation {reasons.some(reservations, NAMED)} has some of the nodes at that time; "
+        "choose another time or other nodes"
+    ),
+    TooFewGPUs=_too_few,
+)

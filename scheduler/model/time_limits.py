@@ -1,0 +1,82 @@
+"""For how long a gang runs at least and at most, and durations as people write them."""
+
+import re
+from dataclasses import astuple, dataclass
+
+UNITS_S = {"d": 86_400, "h": 3600, "m": 60, "s": 1}
+
+MAX_S = 10 * 365 * 86_400
+
+DURATION = re.compile("".join(rf"(?:([0-9]{{1,9}}(?:\.[0-9]{{1,3}})?){unit})?" for unit in UNITS_S), re.ASCII)
+
+REMEDY = "write a duration with units, such as 90m, 1h30m or 7d"
+
+
+@dataclass(frozen=True, slots=True)
+class TimeLimits:
+    """What an administrator sets for the cluster or a tenant. None inherits, and 0 is no limit.
+
+    Attributes
+    ----------
+    min_runtime_s : float or None
+        A gang that has run for less is neither preempted nor moved.
+    soft_limit_s : float or None
+        One that has run for longer is the first victim when another gang waits.
+    limit_s : float or None
+        One that has run so long is evicted.
+    """
+
+    min_runtime_s: float | None = None
+    soft_limit_s: float | None = None
+    limit_s: float | None = None
+
+    def __post_init__(self) -> None:
+        if not all(0 <= (each or 0) <= MAX_S for each in astuple(self)):
+            raise ValueError(f"time limits must be from 0 to {MAX_S} seconds, got {self}")
+
+    def over(self, parent: "TimeLimits") -> "TimeLimits":
+        """Return these limits, with those of a parent where they inherit.
+
+        >>> TimeLimits(limit_s=0).over(TimeLimits(60, None, 3600))
+        TimeLimits(min_runtime_s=60, soft_limit_s=None, limit_s=0)
+        """
+        return TimeLimits(
+            parent.min_runtime_s if self.min_runtime_s is None else self.min_runtime_s,
+            parent.soft_limit_s if self.soft_limit_s is None else self.soft_limit_s,
+            parent.limit_s if self.limit_s is None else self.limit_s,
+        )
+
+
+NONE = TimeLimits()
+
+
+def duration_s(text: str) -> float:
+    """Return the seconds of a duration. A bare number is refused, but for 0: Slurm reads it as minutes, others as seconds.
+
+    >>> duration_s("1h30m"), duration_s("1.5d"), duration_s("0")
+    (5400.0, 129600.0, 0.0)
+
+    Raises
+    ------
+    ValueError
+    """
+    match = DURATION.fullmatch("0s" if text == "0" else text)
+    if not text or match is None:
+        raise ValueError(REMEDY)
+    seconds = sum(float(amount or 0) * unit for amount, unit in zip(match.groups(), UNITS_S.values(), strict=True))
+    if seconds > MAX_S:
+        raise ValueError("write at most 3650d")
+    return seconds
+
+
+def duration(seconds: float) -> str:
+    """Write seconds as `duration_s` reads them.
+
+    >>> duration(5400), duration(0)
+    ('1h30m', '0s')
+    """
+    left, text = round(seconds), ""
+    for unit, size in UNITS_S.items():
+        amount, left = divmod(left, size)
+        text += f"{amount}{unit}" if amount else ""
+    return text or "0s"

@@ -1,0 +1,233 @@
+"""Advance reservations in the decision machine."""
+
+import itertools
+import math
+from dataclasses import replace
+
+import pytest
+from hypothesis import given, strategies
+
+from scheduler.forecast import capacities, futures
+from scheduler.gang import events
+from scheduler.gang.reservations import calendars
+from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.messages import refusal_messages, wording
+from scheduler.model.advance_reservations import AdvanceReservation, Booking
+from scheduler.model.time_limits import TimeLimits
+from tests.gang.time_model import Days, Eviction
+from tests.support.small_core import NAMES, compiled, core, gang
+
+INF = math.inf
+R0, R1 = NAMES[:3], NAMES[3:]
+SERVICE = AdvanceReservation("service", 1000, 2000, domains=("r0",), drain_s=500)
+BLOCK = AdvanceReservation("block", 1000, 2000, "ml", gpus=8, level="rack")
+
+WANTED = strategies.lists(
+    strategies.tuples(
+        strategies.sampled_from([0, 100, 300]),
+        strategies.sampled_from([50, 250]),
+        strategies.fixed_dictionaries(
+            {
+                "tenant": strategies.sampled_from(["", "a", "b"]),
+                "domains": strategies.sampled_from([(), ("r0",), ("r0n1", "r1n0")]),
+                "gpus": strategies.sampled_from([0, 4, 10]),
+                "level": strategies.sampled_from(["", "rack"]),
+                "drain_s": strategies.sampled_from([0, 120]),
+            }
+        ),
+    ),
+    min_size=1,
+    max_size=3,
+)
+GANGS = strategies.lists(
+    strategies.tuples(
+        strategies.integers(0, 80),
+        strategies.sampled_from([30, 200, 600]),
+        strategies.fixed_dictionaries(
+            {
+                "pods": strategies.sampled_from([1, 3, 6]),
+                "priority": strategies.integers(0, 1),
+                "tenant": strategies.sampled_from("ab"),
+                "preemptible": strategies.booleans(),
+                "expected_s": strategies.sampled_from([0, 40, 500]),
+            }
+        ),
+    ),
+    min_size=1,
+    max_size=4,
+)
+
+
+def nodes(days, name):
+    booking = days.machine.calendar.entries[name].booking
+    return booking and booking.nodes
+
+
+def refusal(days, name):
+    cause = days.machine.calendar.entries[name].refusal
+    return wording.describe([cause]) if cause else ""
+
+
+@given(GANGS, WANTED, GANGS, strategies.sampled_from(["fifo", "skip", "easy", "quick"]), strategies.booleans())
+def test_a_reservation_is_free_at_its_start_unless_a_gang_is_named(before, wanted, after, mode, evicts):
+    days = Days(core(mode=mode, preempt=evicts, defragment=evicts))
+    numbers, named, booked_at = itertools.count(), set(), INF
+    for arrivals in (before, after):
+        for after_s, lasts_s, fields in arrivals:
+            named |= watch(days, days.now + after_s)
+            days.submit(gang(f"g{next(numbers)}", **fields), lasts_s)
+        if booked_at == INF:
+            booked_at, first = days.now, len(days.runs)
+            times = [(booked_at + in_s, booked_at + in_s + for_s) for in_s, for_s, _ in wanted]
+            days.book(*(AdvanceReservation(f"r{n}", *times[n], **wanted[n][2]) for n in range(len(wanted))))
+            booked = {name: each for name, each in days.machine.calendar.entries.items() if each.booking}
+    named |= watch(days, booked_at + 1000)
+    days.until(INF)
+    assert not days.running and not days.waiting
+    for one, other in itertools.combinations((each.booking for each in booked.values()), 2):
+        if (one.tenant or other.tenant) and one.start < other.end and other.start < one.end:
+            assert set(one.nodes).isdisjoint(other.nodes)
+    for name, entry in booked.items():
+        booking = entry.booking
+        assert 4 * len(booking.nodes) >= entry.wanted.gpus
+        assert not (entry.wanted.level and entry.wanted.gpus) or len({node[:2] for node in booking.nodes}) == 1
+        for turn, run in enumerate(days.runs):
+            if run.gang.tenant == booking.tenant or run.nodes.isdisjoint(booking.nodes):
+                continue
+            if run.start < booking.end and run.end > booking.start:
+                assert not run.gang.preemptible and (name, run.gang.name) in named
+            if turn >= first and run.start < booking.end:
+                assert run.start + run.gang.expected_s <= booking.start
+
+
+def watch(days, until):
+    """Go on to a time, and return the gangs that are named at the starts of reservations."""
+    named = set()
+    for start in sorted({each.needed_at for each in days.machine.reservations.of(Purpose.CALENDAR).values()}):
+        if days.now <= start <= until:
+            days.until(start)
+            for name, each in days.machine.reservations.of(Purpose.CALENDAR).items():
+                named |= {(name, holding.gang.name) for holding in calendars.intruders(days.machine, each)}
+    days.until(until)
+    return named
+
+
+@pytest.mark.parametrize(
+    ("at", "fields", "starts"),
+    [
+        (0, {}, 0),
+        (600, {}, 2000),
+        (600, {"expected_s": 400}, 600),
+        (600, {"time_limit_s": 400}, 600),
+        (0, {"expected_s": 1001}, 2000),
+        (0, {"time_limit_s": 5000}, 0),
+        (1500, {"expected_s": 1}, 2000),
+    ],
+    ids=["unknown, far off", "unknown, draining", "declared", "limited", "too long", "a long limit", "started"],
+)
+def test_gangs_that_should_end_in_time_use_the_nodes(at, fields, starts):
+    days = Days(core())
+    days.book(SERVICE)
+    days.until(at)
+    days.submit(gang("all", 6, **fields), 300)
+    days.until(INF)
+    assert days.history() == [("all", starts, starts + 300, None)]
+
+
+def test_a_short_gang_does_not_wait_behind_a_long_one_of_its_shape():
+    days = Days(core())
+    days.book(SERVICE)
+    days.submit(gang("long", 6, expected_s=5000))
+    days.submit(gang("short", 6, expected_s=50))
+    assert list(days.running) == ["short"]
+
+
+def test_the_runs_of_a_template_stand_for_a_declaration():
+    days = Days(core())
+    for number in range(3):
+        days.submit(gang(f"nightly-{number}", 6, template="nightly"), 200)
+    days.book(SERVICE)
+    days.until(700)
+    days.submit(gang("new", 6, template="other"))
+    days.submit(gang("nightly-3", 6, template="nightly"))
+    assert list(days.running) == ["nightly-3"]
+
+
+def test_cause_and_forecasts_know_the_end():
+    days = Days(core())
+    days.book(SERVICE)
+    days.until(1200)
+    assert capacities.count(days.machine, gang("one", 1), 10).now == 3
+    assert capacities.count(days.machine.copy(1200), gang("four", 4), 10).wait_s == 800
+    days.submit(gang("all", 6))
+    text = refusal_messages.text(days.machine.why("all"))
+    assert "Reservation service holds 3 nodes for maintenance until 1970-01-01T00:33:20Z" in text
+    assert list(futures.Future(days.machine.copy(), lambda *_: 60).starts()) == [(2000, "all")]
+
+
+def test_a_protected_gang_is_evicted_once_it_may_be():
+    days = Days(core(limits=TimeLimits(min_runtime_s=1100)))
+    days.submit(gang("all", 6))
+    days.send(events.BudgetsChanged("all", 1))
+    days.book(SERVICE)
+    days.until(1300)
+    assert calendars.protection(days.machine, days.machine.held["all"]) == "DisruptionBudget"
+    days.send(events.BudgetsChanged("all", 0))
+    days.until(2500)
+    assert days.history() == [("all", 0, 1300, Eviction.RESERVED), ("all", 2000, INF, None)]
+
+
+def test_a_tenant_gets_its_nodes_first_and_idle_ones_are_chosen():
+    days = Days(core())
+    days.submit(gang("stays", 2, required="rack", preemptible=False))
+    days.book(BLOCK)
+    assert days.running["stays"].nodes.isdisjoint(nodes(days, "block"))
+    days.until(1000)
+    days.submit(gang("own", 1, tenant="ml"))
+    assert days.running["own"].nodes < set(nodes(days, "block"))
+
+
+@pytest.mark.parametrize(
+    ("fields", "words"),
+    [
+        ({"gpus": 16}, "no rack has more than 12 of the 16 GPUs"),
+        (
+            {"gpus": 16, "level": ""},
+            "only 12 of the 16 GPUs on schedulable nodes that match beside Reservation service",
+        ),
+        ({"gpus": 0}, "Reservation service has some of the nodes at that time"),
+        ({"domains": ("r9",)}, "no node or domain r9"),
+        ({"level": "row"}, "no level row"),
+        ({"gpu_model": "B200"}, "no node with GPUs matches"),
+    ],
+)
+def test_a_reservation_is_refused_with_the_reason(fields, words):
+    days = Days(core())
+    days.book(SERVICE, replace(BLOCK, **fields))
+    assert words in refusal(days, "block") and not nodes(days, "block")
+
+
+def test_a_refused_edit_leaves_the_booking_and_a_deletion_frees_it():
+    days, early = Days(core()), replace(BLOCK, start=500, end=900, gpus=24, level="")
+    days.book(early, SERVICE)
+    days.book(replace(early, end=1500), SERVICE)
+    assert days.machine.calendar.entries["block"].booking.end == 900 and refusal(days, "block")
+    days.book(replace(early, end=1500))
+    assert days.machine.calendar.entries["block"].booking.end == 1500 and not refusal(days, "block")
+    days.until(600)
+    days.submit(gang("other", 1))
+    days.book()
+    assert days.history() == [("other", 600, INF, None)]
+
+
+def test_recorded_nodes_survive_a_restart_and_lost_ones_are_replaced():
+    days = Days(core())
+    days.book(replace(BLOCK, recorded=Booking(1000, 2000, "ml", R1[1:])))
+    assert nodes(days, "block") == R1[1:]
+    days.until(1000)
+    days.send(events.TopologyChanged(compiled(NAMES[:-1])))
+    assert nodes(days, "block") == R1[:2]
+    days.send(events.NodeCordoned(R1[0]))
+    assert nodes(days, "block") == R1[:2] and "more than 4 of the 8 GPUs" in refusal(days, "block")
+    days.send(events.NodeUncordoned(R1[0]))
+    assert not refusal(days, "block")
