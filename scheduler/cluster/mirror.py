@@ -7,7 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import structlog
 
@@ -21,6 +21,9 @@ MISSING_S = 40.0
 
 GATHER_S = 0.05
 """The changes of a busy kind are taken together after so long. Five times as long saved no more processor time."""
+
+FEW = client.PAGE
+"""A kind with no more objects is listed again to be sure of it: a watch may need two seconds to prove that it is complete."""
 
 Key = tuple[str, str]
 """Namespace and name."""
@@ -85,6 +88,14 @@ class _Unreadable:
     problem: str
 
 
+class _Position(NamedTuple):
+    """Up to where the changes of a kind were taken, and the client's count of restores then."""
+
+    path: str
+    version: str
+    restores: int
+
+
 @dataclass(slots=True, eq=False)
 class Mirror:
     """All watched objects.
@@ -128,6 +139,7 @@ class Mirror:
     _burst: bursts.Burst = field(default_factory=bursts.Burst)
     _newcomers: bursts.Newcomers = field(default_factory=bursts.Newcomers)
     _advancing: set[str] = field(default_factory=set, init=False)
+    _positions: dict[str, _Position] = field(default_factory=dict, init=False)
     _breaks: Counter[str] = field(default_factory=Counter, init=False)
 
     def __post_init__(self) -> None:
@@ -180,7 +192,10 @@ class Mirror:
             self._put(kind, _key(item), watch.Changed(item))
 
     async def run(self) -> None:
-        """Watch all kinds until cancelled."""
+        """Watch all kinds until cancelled; a mirror that has run before goes on from where it stopped."""
+        kinds, running = {kind.name: kind for kind in self.kinds}, asyncio.get_running_loop()
+        for (name, key), timer in self._missing.items():
+            self._missing[name, key] = running.call_at(timer.when(), self._drop, kinds[name], key)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._versions.run(), name="watch API versions")
@@ -191,6 +206,12 @@ class Mirror:
             self._newcomers.close()
             for timer in self._missing.values():
                 timer.cancel()
+
+    def invalidate(self) -> None:
+        """Have a mirror that does not run count as synced again only when it has all that was written until its next run."""
+        self._synced.clear()
+        self._all.clear()
+        self._breaks.clear()
 
     async def _follow(self, kind: Kind) -> None:
         """Watch one kind in the first version that is served; ask again for one that is not.
@@ -209,6 +230,7 @@ class Mirror:
                 self.trouble[kind.name] = f"the server has no {kind.paths[0]}"
             else:
                 if running.time() >= since + self.absent_s:
+                    self._positions.pop(kind.name, None)
                     self._replace(kind, {})
                 self._note_synced(kind)
             await self._versions.wait(self.absent_s)
@@ -223,10 +245,12 @@ class Mirror:
         only: dict[str, Any] = {"labelSelector": kind.label} if kind.label else {}
         for path in kind.paths:
             project = functools.partial(self._read_listed, kind, _version(path))
+            only["resourceVersion"] = await self._resumed(kind, path)
             events = watch.follow(self.api, path, gather_s=GATHER_S, skimmed=kind.skimmed, project=project, **only)
             try:
                 async for event in events:
-                    if kind.spare and isinstance(event, watch.Interrupted) and kind.name not in self.served:
+                    is_new = kind.name not in self.served or kind.name not in self._synced
+                    if kind.spare and isinstance(event, watch.Interrupted) and is_new:
                         self._refused(kind, event.cause)
                         return False
                     # A server that is away says nothing of what it has.
@@ -236,6 +260,7 @@ class Mirror:
                     if isinstance(event, watch.Listed) and kind.name not in self._synced:
                         await self._fill(kind, event.items)
                     self._note(kind, event)
+                    self._advance(kind, path, event)
             except errors.ApiError as error:
                 if not error.missing:
                     raise
@@ -245,8 +270,39 @@ class Mirror:
                 return True
         return False
 
+    async def _resumed(self, kind: Kind, path: str) -> str:
+        """Return the version from which a kind's watch goes on, "" if it has to be listed; take what it has missed."""
+        position = self._positions.get(kind.name)
+        if position is None or (position.path, position.restores) != (path, self.api.restores):
+            return ""
+        if kind.name not in self.served:
+            return ""
+        if kind.name in self._synced:
+            return position.version
+        if len(self[kind.name]) <= FEW:
+            return ""
+        only = {"labelSelector": kind.label} if kind.label else {}
+        try:
+            async for event in watch.missed(self.api, path, position.version, kind.skimmed, **only):
+                self._note(kind, event)
+                self._advance(kind, path, event)
+        except watch.Behind as behind:
+            log.warning("a watch has not caught up; the kind is listed again", kind=kind.name, cause=str(behind))
+            return ""
+        if position.restores != self.api.restores:
+            return ""
+        self.catch_up()
+        self._newcomers.take_all()
+        self._note_synced(kind)
+        return self._positions[kind.name].version
+
+    def _advance(self, kind: Kind, path: str, event: watch.Event) -> None:
+        if version := watch.version_of(event):
+            self._positions[kind.name] = _Position(path, version, self.api.restores)
+
     async def _fill(self, kind: Kind, listed: Iterable[tuple[Key, Any]]) -> None:
         """Take the first list of a kind in steps. Nobody decides yet, and probes have to be answered."""
+        self._positions.pop(kind.name, None)
         for count, (key, after) in enumerate(listed, 1):
             if not isinstance(after, _Unreadable):
                 self._keep(kind, key, after)

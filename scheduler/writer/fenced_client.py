@@ -8,7 +8,8 @@ Why a leader that was paused can't write half a plan when it comes back:
    or that the claim itself bears our stamp (a lone pod), so the next leader finds it. Before it decides, it stamps
    every such claim without its devices and every gated pod of a plan with its own term (`recover`); a stamp makes a
    new version, and the late write, which carries the version that was read before, is refused. What is said of a gang,
-   and the end of its record, carry a version too.
+   and the end of its record, carry a version too. The next leader finds such claims and pods in lists, or in a mirror
+   that has proved to be as new as a list (`watch.missed`), and decides only on what it has read so after its stamps.
 3. A late mark of an eviction is carried out by the leader of that time, and a pod is deleted only after all of its gang bear
    marks, so that a late deletion is one that the new leader makes as well (ADR 0008).
 4. A leader that reads a stamp of a later term, or a record with a plan of one, stops (`Fenced`): so even one that

@@ -1,11 +1,14 @@
 """GangPlacement: the record of a gang's plan, written before anything else, and what people read about it."""
 
 import contextlib
+import hashlib
 import math
 import time
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Any, NamedTuple
+
+import orjson
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -121,6 +124,15 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
         **({} if phase is Phase.WAITING else {"starts": None}),
         "conditions": [_condition(before.get(name), name, true, why, text, now) for name, true in holds.items()],
     }
+
+
+def fingerprint(item: Mapping[str, Any], said: Mapping[str, Any]) -> bytes:
+    """Return a digest of what a record with a status says, apart from when that was written."""
+    spec, owners = dict(item["spec"]), item["metadata"].get("ownerReferences") or ()
+    if "expectedSeconds" in spec:
+        spec["expectedSeconds"] = float(spec["expectedSeconds"])  # the API server makes 3 of 3.0
+    content = spec, sorted(owner["uid"] for owner in owners), *map(said.get, ("phase", "reason", "message", "offer"))
+    return hashlib.blake2b(orjson.dumps(content, option=orjson.OPT_SORT_KEYS), digest_size=16).digest()
 
 
 def expected_start(expected: start_times.Expected, now: float) -> JsonDict:

@@ -377,9 +377,22 @@ class GangReports:
         about: MessageFacts = NO_FACTS,
     ) -> None:
         """Record an Event and write the status of the GangPlacement, unless the same was said last."""
-        if gang.set_message(text, about):
+        if not gang.set_message(text, about):
+            return
+        if reason is not kubernetes_events.Reason.GANG_WAITING or not self._inherit_status(gang, word):
             self._record(gang, reason, text)
             self._write_status(gang, word, text)
+
+    def _inherit_status(self, gang: tracked_gangs.TrackedGang, word: str) -> bool:
+        """Count the message of a waiting gang as written if an earlier leader has written it; return whether one has."""
+        if gang.plan is not None or gang.lone or gang.state is not tracked_gangs.State.WAITING:
+            return False
+        if not self.writer.records.is_inherited(gang.workload, word, gang_statuses.message(gang)):
+            return False
+        self.retold.add(gang.key)
+        gang.gets_record()
+        gang.status.reason, gang.status.offer, gang.status.wait_event_pods = word, None, frozenset(gang.uids)
+        return True
 
     def _say_news(
         self,
@@ -397,6 +410,7 @@ class GangReports:
 
     def _write_status(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
         self.retold.add(gang.key)
+        self.writer.records.forget_status(gang.key)
         if gang.plan is not None:
             self._remark(gang, word, text)
             return

@@ -1,10 +1,8 @@
 """Writes the GangPlacements of one leader: their plans, and the status that users read."""
 
-import asyncio
 import contextlib
 import math
-import weakref
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass, field
 
 import orjson
@@ -14,7 +12,7 @@ from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.workloads import observed_gangs, plans
-from scheduler.writer import fenced_client, gang_placement
+from scheduler.writer import fenced_client, gang_placement, write_order
 
 SIZE = 1_400_000
 """Bytes of a record that are written: etcd takes 1.5 MiB in one request, and the status comes on top."""
@@ -40,12 +38,32 @@ class PlacementWriter:
 
     api: fenced_client.FencedClient
     trace: Callable[[observed_gangs.ObservedGang], str] = lambda _: ""
-    _turns: "weakref.WeakValueDictionary[str, asyncio.Lock]" = field(default_factory=weakref.WeakValueDictionary)
+    _order: write_order.WriteOrder = field(default_factory=write_order.WriteOrder)
     queued_s: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
     lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     forecast: set[str] = field(default_factory=set, init=False)
     behind: set[str] = field(default_factory=set, init=False)
+    _statuses: dict[str, bytes] = field(default_factory=dict, init=False)
+
+    def note_statuses(self, listed: Iterable[JsonDict]) -> None:
+        """Remember what an earlier leader has written into records without a plan."""
+        for item in listed:
+            key = f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+            self._statuses[key] = gang_placement.fingerprint(item, item.get("status") or {})
+
+    def is_inherited(self, gang: observed_gangs.ObservedGang, reason: str, text: str) -> bool:
+        """Return whether an earlier leader has written the very record that `say` would for a waiting gang; True only once."""
+        written = self._statuses.pop(gang.identity.key, None)
+        if written is None:
+            return False
+        body = self._body(gang, None)
+        status = gang_placement.status(body, gang_placement.Phase.WAITING, reason, text)
+        return written == gang_placement.fingerprint(body, status)
+
+    def forget_status(self, key: str) -> None:
+        """Take note that this leader writes the record of a gang."""
+        self._statuses.pop(key, None)
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
         """Write a plan down, and return its record; raises `fenced_client.Refused` for one that no object can hold."""
@@ -65,7 +83,7 @@ class PlacementWriter:
         offered: JsonDict | None = None,
     ) -> None:
         """Write the state of a gang without a plan, and what would let it start."""
-        async with self._turn(gang.identity):
+        async with self._turn(gang.identity, urgent=phase is gang_placement.Phase.ALLOCATING):
             item = await self._put(self._body(gang, None))
             faultpoint.reach("state-recorded")
             await self._update_status(item, phase, reason, text, offered)
@@ -118,7 +136,7 @@ class PlacementWriter:
 
     async def expect(self, identity: observed_gangs.Identity, times: JsonDict | None) -> None:
         """Write when a gang is expected to start, unless it has a plan by now; None takes the times away."""
-        async with self._turn(identity):
+        async with self._order.turn(identity.key, urgent=False):
             record = await self.read(identity)
             if record is not None and not record["spec"].get("plan"):
                 version = {"resourceVersion": record["metadata"]["resourceVersion"]}
@@ -200,9 +218,12 @@ class PlacementWriter:
                 return dict(await self.api.replace(_path(identity), record))
         raise fenced_client.Contended(f"{names.KIND} {identity.key} changed under every try")
 
-    def _turn(self, identity: observed_gangs.Identity) -> asyncio.Lock:
-        """Return the lock of a record: what is said of a gang must not overwrite a plan that is written meanwhile."""
-        return self._turns.setdefault(identity.key, asyncio.Lock())
+    @contextlib.asynccontextmanager
+    async def _turn(self, identity: observed_gangs.Identity, urgent: bool = True) -> AsyncIterator[None]:
+        """Hold the lock of a record: what is said of a gang must not overwrite a plan that is written meanwhile."""
+        self.forget_status(identity.key)
+        async with self._order.turn(identity.key, urgent):
+            yield
 
 
 def _path(identity: observed_gangs.Identity) -> str:

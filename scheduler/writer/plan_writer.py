@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 
 import structlog
 
+from scheduler.cluster import mirror
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects.claims import Claim
@@ -69,6 +70,9 @@ class PlanWriter:
         Asks whether no leader has come after this one.
     obstacle : callable
         Says why the pods of a plan must not be ungated after all, "" for nothing; asked once the record is written.
+    caught_up : callable, optional
+        Returns a mirror that does not run, once it has all that was written before the call. Recovery reads that in place
+        of lists.
     """
 
     api: client.Client
@@ -81,6 +85,7 @@ class PlanWriter:
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
     obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
+    caught_up: Callable[[], Awaitable[mirror.Mirror]] | None = field(default=None, kw_only=True)
     fenced: fenced_client.FencedClient = field(init=False)
     claims: claim_writer.ClaimWriter = field(init=False)
     pods: pod_writer.PodWriter = field(init=False)

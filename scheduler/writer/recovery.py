@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import structlog
 
+from scheduler.cluster import mirror
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
@@ -21,7 +22,7 @@ from scheduler.model import names
 from scheduler.model.claims import Allocation
 from scheduler.objects import claims, pods, resource_slices
 from scheduler.workloads import plans
-from scheduler.writer import fenced_client, gang_placement, plan_writer
+from scheduler.writer import fenced_client, gang_placement, plan_writer, pod_writer
 
 LISTS = (
     paths.of("v1", "pods"),
@@ -147,6 +148,16 @@ class Cluster:
         read_claims = {claim.uid: claim for claim in await api.projected(of_claims, _readable_claim)}
         return cls([], [], await api.listed(of_classes), read_pods, read_claims)
 
+    @classmethod
+    async def mirrored(
+        cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
+    ) -> "Cluster":
+        """Do as `read`, with the pods and claims of a mirror that has caught up."""
+        named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
+        read_pods = {pod.uid: pod for pod in named if pod is not None}
+        read_claims = {claim.uid: claim for claim in store["claims"].values()}
+        return cls([], [], await api.listed(LISTS[2]), read_pods, read_claims)
+
     def compare(self, plan: plans.Plan) -> KnownPlan:
         """Return a plan beside what there is of it."""
         read = [self.read_pods[pod.uid] for pod in plan.pods if pod.uid in self.read_pods]
@@ -184,13 +195,19 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     writer.records.inherited = gang_placement.read_queued(item for item, _ in recorded)
     expected = (item["metadata"] for item, _ in recorded if (item.get("status") or {}).get("starts"))
     writer.records.forecast = {f"{metadata['namespace']}/{metadata['name']}" for metadata in expected}
-    there = await Cluster.read(writer.fenced, [plan for _, plan in recorded if plan is not None])
-    await _touch_begun(writer.fenced, there.read_claims)
+    writer.records.note_statuses(item for item, plan in recorded if plan is None)
+    every = [plan for _, plan in recorded if plan is not None]
+    store = await writer.caught_up() if writer.caught_up else None
+    there = await (Cluster.mirrored(writer.fenced, every, store) if store else Cluster.read(writer.fenced, every))
+    begun = await _touch_begun(writer.fenced, there.read_claims)
     planned = [(item, there.compare(plan)) for item, plan in recorded if plan is not None]
     unfinished = [known for _, known in planned if not known.finished]
     published = await _published(writer.fenced, unfinished)
     writer = dataclasses.replace(
-        writer, device_class=there.device_class, conditions=lambda row: published.get(_device(row), {})
+        writer,
+        device_class=there.device_class,
+        conditions=lambda row: published.get(_device(row), {}),
+        seen=pod_writer.nothing,
     )
     for known in unfinished:
         await _touch(writer.fenced, known)
@@ -199,11 +216,13 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
     for item, known in planned:
         if known.finished and known.pods and not _says_running(item):
             await writer.say_running(item)
+    if store and (begun or unfinished):
+        store.invalidate()  # it lacks what was written just now, and late writes that came before a stamp
     return len(unfinished)
 
 
 async def _published(api: fenced_client.FencedClient, unfinished: Sequence[KnownPlan]) -> Published:
-    """Read the devices of the nodes for which plans have still to be written; there is no mirror yet."""
+    """Read the devices of the nodes for which plans have still to be written; there may be no mirror yet."""
     nodes = {planned.node for known in unfinished for planned in known.pending}
     path = paths.of(paths.RESOURCE, "resourceslices")
     listed = await asyncio.gather(*(api.listed(path, fieldSelector=f"spec.nodeName={node}") for node in sorted(nodes)))
@@ -254,13 +273,14 @@ async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
     return await errors.ignore_not_found(api.listed(paths.of(names.API_VERSION, names.PLURAL))) or []
 
 
-async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> None:
-    """Change every claim of a lone pod that was begun and has no devices: its allocation may still be on its way."""
+async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> int:
+    """Stamp and count the claims of standalone pods that were begun and have no devices: these may still be on their way."""
     stamped = (claim for claim in listed.values() if fenced_client.TERM in (claim.annotations or {}))
     begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
     await api.all(
         _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim) for claim in begun
     )
+    return len(begun)
 
 
 async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Cluster, published: Published) -> None:

@@ -31,6 +31,7 @@ SOON_S = 5.0  # a watch that ends sooner than this without an event is a failure
 TRIES = 5  # failures in a row after which the list is asked anew
 PAUSES = Backoff(0.1, 10.0, jitter=0.5)
 LINE_LIMIT = 16 << 20  # bytes; an object in etcd is at most 1.5 MiB
+BRIEF_S = 3  # kube-apiserver sends a bookmark two seconds before a watch ends, and none for a shorter watch
 BUSY = 50  # events in a second from which on a watch is busy
 BACKLOG = 64 << 10  # bytes; where so many came at once, more may wait behind aiohttp's buffer
 
@@ -91,7 +92,14 @@ class Resumed:
     """The watch is open again after an interruption; what was missed meanwhile follows."""
 
 
-Event = Listed | Changed | Deleted | Interrupted | Resumed
+@dataclass(frozen=True, slots=True)
+class Bookmark:
+    """All changes up to a version have come."""
+
+    version: str
+
+
+Event = Listed | Changed | Deleted | Interrupted | Resumed | Bookmark
 
 Reader = Callable[[bytes], tuple[str, Event | None]]
 """Decodes a line of a watch into the version that it has reached, and its event; a bookmark has none."""
@@ -99,6 +107,51 @@ Reader = Callable[[bytes], tuple[str, Event | None]]
 
 class Stalled(Exception):
     """Nothing came through an open watch for too long."""
+
+
+class Behind(Exception):
+    """A watch can't be shown to have all changes up to the present; only a list helps."""
+
+
+def version_of(event: Event) -> str:
+    """Return the version from which a watch can go on after an event, "" if the event says none."""
+    if isinstance(event, Changed | Deleted):
+        return str(event.item["metadata"].get("resourceVersion", ""))
+    return event.version if isinstance(event, Listed | Bookmark) else ""
+
+
+async def missed(
+    api: client.Client, path: str, version: str, skimmed: type | None = None, **params: str
+) -> AsyncIterator[Event]:
+    """Yield the changes after a version, at least all that were made before this call.
+
+    A list of one object names the present version, from a consistent read. A watch is in the order of versions, so an
+    event or bookmark that has reached it proves that nothing before it is missing, however much the watch has lagged.
+
+    Raises
+    ------
+    Behind
+        `TRIES` watches have not reached it, the server has forgotten the version, or it was restored from a backup.
+    """
+    lines = functools.partial(_lines, stall_s=2 * BRIEF_S, gather_s=0.0)
+    read = _read if skimmed is None else _skimming(skimmed)
+    try:
+        present = int(await _present(api, path, params))
+        if present < int(version):
+            raise Behind(f"the server is at version {present}, before {version}")
+        for _ in range(TRIES):
+            if int(version) >= present:
+                break
+            changes = _changes(api, path, version, lines, read, params | {"timeoutSeconds": str(BRIEF_S)})
+            async with contextlib.aclosing(changes):
+                async for version, event in changes:
+                    yield event or Bookmark(version)
+                    if int(version) >= present:
+                        break
+    except (*errors.FAILED, Stalled, ValueError) as error:  # versions of an extension API server may be no numbers
+        raise Behind(f"{type(error).__name__}: {error}") from error
+    if int(version) < present:
+        raise Behind(f"the watch has reached version {version} of {present}")
 
 
 async def follow(
@@ -120,6 +173,9 @@ async def follow(
         The fields that the `item` of a change has, among them ``metadata.resourceVersion``; None for all.
     project : callable, optional
         Returns what a `Listed` has in place of an object. It is also called for lists that break off.
+    **params : str
+        Of the requests. With ``resourceVersion`` the watch goes on from there in place of the first list ("" for a
+        list), and bookmarks are yielded, so that the caller can stop and go on later.
 
     Notes
     -----
@@ -131,7 +187,8 @@ async def follow(
     A watch that stalls is begun anew at once. Not each such watch was dead: of a kind that never changes kube-apiserver
     may send no bookmark either.
     """
-    version, failures, stalls = "", 0, 0
+    resumable = "resourceVersion" in params
+    version, failures, stalls = params.pop("resourceVersion", ""), 0, 0
     lines = functools.partial(_lines, stall_s=stall_s, gather_s=gather_s)
     read = _read if skimmed is None else _skimming(skimmed)
     restores, expected = api.restores, True  # the last watch ended as expected, by its time limit
@@ -156,8 +213,8 @@ async def follow(
                             yield event
                         continue  # not a success yet: the server may end the stream at once
                     version, failures, stalls = reached, 0, 0
-                    if event is not None:
-                        yield event
+                    if event is not None or resumable:
+                        yield event or Bookmark(version)
             lasted_s = time.monotonic() - began
             expected = lasted_s > QUIET_S - SOON_S
             if lasted_s > SOON_S or api.restores != restores:
@@ -195,10 +252,15 @@ async def _note_restore(api: client.Client, path: str, version: str, params: dic
     comes. Other kinds may be at versions that it has passed already: whoever sees the restore speaks for all of them.
     """
     restores = api.restores
-    page = await api.get(path, **params | {"limit": "1"})
-    latest = str(page["metadata"].get("resourceVersion", ""))
+    latest = await _present(api, path, params)
     if latest.isdigit() and version.isdigit() and int(latest) < int(version) and api.restores == restores:
         api.restores += 1
+
+
+async def _present(api: client.Client, path: str, params: dict[str, str]) -> str:
+    """Return the version of a collection; without a version in the request, no cache that lags answers."""
+    page = await api.get(path, **params | {"limit": "1"})
+    return str(page["metadata"].get("resourceVersion", ""))
 
 
 async def _changes(
@@ -210,12 +272,12 @@ async def _changes(
     params: dict[str, str],
 ) -> AsyncGenerator[tuple[str, Event | None], None]:
     """Watch once from a version on: the version of each event, and the event (None for a bookmark), `Resumed` first."""
-    asked = params | {
+    asked = {
         "watch": "1",
         "resourceVersion": version,
         "allowWatchBookmarks": "true",
         "timeoutSeconds": str(int(QUIET_S)),
-    }
+    } | params
     async with await api.open("GET", path, params=asked) as response:
         yield version, Resumed()
         async for line in lines(response):
