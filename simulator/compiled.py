@@ -58,7 +58,7 @@ def refusal(
     """Return why compiled code can't replay this, "" when it can; it can with every model of `times`."""
     if not kernel.AVAILABLE:
         return "numba is not installed (extra 'sim')"
-    if queue.quotas or queue.preempt or queue.defragment or queue.reservation_s:
+    if queue.quotas or queue.tenants or queue.preempt or queue.defragment or queue.reservation_s:
         return "it knows no quotas, preemption, moves and reservations"
     if queue.mode not in ("fifo", "skip") and scored.policy.spec.pods.rule == "random":
         return f"it draws no random nodes in the queue {queue.mode}"

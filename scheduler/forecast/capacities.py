@@ -89,7 +89,7 @@ def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang]
     def exceeds(number: int) -> bool:
         return engine.never(_beside(wanted, number), machine.scoring) is not None
 
-    idle = replace(machine.ledger.copy(), used={}, guaranteed={})
+    idle = machine.ledger.idle()
     allowed = min((idle.allowed(gang, most) for gang in wanted), default=most)
     return bisect.bisect_left(range(1, allowed + 1), True, key=exceeds)
 

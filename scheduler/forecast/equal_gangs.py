@@ -57,7 +57,7 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
     """
     config, expected_s = machine.config, machine.runs.expected_s(gang)
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
-    if patient or not is_plain(gang) or not _rests(machine):
+    if patient or machine.ledger.tree.fair or not is_plain(gang) or not _rests(machine):
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None

@@ -1,12 +1,13 @@
 """Capacity for a gang that does not fit: which gangs could go, which could move, and what that comes to as a plan."""
 
 import math
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Literal
 
 from scheduler.gang import effects, holdings, queue_config, quotas, run_limits, shared_budgets
 from scheduler.gang.constraints import blocking_gangs, pool_replicas, separate_roles, spread_placement
+from scheduler.gang.tenants import accounts, borrowers
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import defragmentation, least_loss, preemption, spare_pods, victim_search
@@ -69,7 +70,7 @@ class Offer:
     keeps: tuple[int, ...] = ()
 
 
-Eviction = Literal[effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED]
+Eviction = Literal[effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED, effects.Eviction.FAIR_SHARE]
 
 
 BUDGET_GPU_S = 1 << 32
@@ -91,6 +92,8 @@ class Holders:
     shared : SharedBudgets
     held_back : Gang or None
         The gang for which capacity is looked for, if its tenant's quota is used up: lower-priority ones of the tenant leave.
+    scope : Excess
+        See `Ledger.scope`.
     overran : collection of str
         See `MachineState.overran`.
     """
@@ -104,6 +107,11 @@ class Holders:
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
     overran: Collection[str] = ()
+    scope: accounts.Excess = field(init=False, default=accounts.NONE)
+
+    def __post_init__(self) -> None:
+        if self.held_back is not None:
+            object.__setattr__(self, "scope", self.ledger.scope(self.held_back))
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Return a gang that holds devices as a possible victim; `as_if` has the priority by which it is eligible."""
@@ -135,9 +143,9 @@ class Holders:
 
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return the quota that a gang gives back to the one that is held back."""
-        if self.held_back is None or gang.tenant != self.held_back.tenant:
+        if self.held_back is None or (self.scope.node and self.scope.node not in self.ledger.tree[gang.tenant].path):
             return 0
-        return self.ledger.need(self.held[gang.name].counted())
+        return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
 
     def elastic(self, victim: victim_search.Running) -> spare_pods.Elastic | None:
         """Return how a possible victim can run on with fewer pods, None if it can't.
@@ -154,7 +162,8 @@ class Holders:
         if any(role.followers for role in gang.roles):
             return None
         sizes = tuple(size for size in map(sum, refusals.parts(gang)) if least <= size < pods)
-        back = tuple(victim.quota and victim.quota - self.ledger.need(gangs.first(gang, size)) for size in sizes)
+        left = (victim.quota and self.ledger.on_model(gangs.first(gang, size), self.scope.model) for size in sizes)
+        back = tuple(victim.quota - milli for milli in left)
         return spare_pods.Elastic(victim, sizes, back) if sizes else None
 
     def unprotected(self, gang: gangs.Gang) -> dict[str, victim_search.Running]:
@@ -183,6 +192,20 @@ class Holders:
         """Return with how many pods a victim runs on; 0 if it is evicted whole."""
         return len(self.held[victim.gang.name].placement.grants) - len(victim.grants)
 
+    def parted(self, victim: victim_search.Running) -> borrowers.Offer:
+        """Return what a victim counts for its quota, and what it would count afterwards."""
+        holding, pods = self.held[victim.gang.name], self.pods_left(victim)
+        return holding.counted(), gangs.first(holding.gang, pods) if pods else None
+
+    def ledger_without(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
+        """Return a trial ledger in which some victims have left."""
+        trial = self.ledger.trial()
+        for before, after in map(self.parted, victims):
+            trial.charge(before, -1)
+            if after is not None:
+                trial.charge(after, +1)
+        return trial
+
     def lost_gpu_s(self, name: str) -> int:
         """Return what a gang loses that has to leave, at least 1."""
         return max(1, self.held[name].unsaved_gpu_s(self.now))
@@ -195,7 +218,8 @@ def victim_sets(
 
     With quotas priority counts inside a tenant only: across tenants it could undo a reclaim for ever. What was borrowed is
     taken back from the least important gangs first: each set has the gangs of one more priority, up to the gang's own.
-    A gang that is held back can take it only once its own tenant's gangs have left.
+    A gang that is held back can take it only once its own tenant's gangs have left. One that has to borrow itself gets the
+    borrowers that exceed their fair share, see `borrowers`.
 
     Parameters
     ----------
@@ -222,11 +246,12 @@ def victim_sets(
     first = {each.gang.name for each in overrun}
     if further := [each for each in lower if each.gang.name not in first]:
         yield effects.Eviction.PREEMPTED, overrun + further
-    leaving = [] if holders.held_back is None else lower
+    by_own_limit = holders.held_back is not None and holders.scope.node == gang.tenant
+    leaving = lower if by_own_limit else []
     if leaving:
-        ledger = ledger.copy()
-        ledger.used[gang.tenant] -= victim_search.quota(leaving)
-    if not ledger.entitled(gang):
+        ledger = holders.ledger_without(leaving)
+    entitled = ledger.entitled(gang)
+    if not entitled and (by_own_limit or gang.name in held or not borrowers.may_claim(ledger, gang)):
         return
     newest = [holding.counted() for holding in sorted(held, key=lambda holding: -holding.decision)]
 
@@ -244,22 +269,49 @@ def victim_sets(
     newest.sort(key=lambda other: other.priority)
     # What can't leave is within its tenant's own quota, and then what budgets protect.
     newest.sort(key=lambda other: (not yields(other), other.name in spare, bool(holders.broken.get(other.name))))
-    others = [other for other in ledger.borrowed(newest) if yields(other)]
+    if not entitled:
+        able = [(other, _least_loss(other, holders, shrink)) for other in newest if yields(other)]
+        for some in borrowers.victim_sets(ledger, gang, able, holders.now):
+            yield effects.Eviction.FAIR_SHARE, [running(other) for other in some]
+        return
+    others = [other for other in ledger.borrowed(newest, by=gang) if yields(other)]
     for priority in sorted({other.as_victim for other in others}):
         yield effects.Eviction.RECLAIMED, leaving + [running(other) for other in others if other.as_victim <= priority]
     if widely and others:
-        every = lower + [running(other) for other in newest if yields(other) and ledger.borrows(other.tenant)]
+        whose = gang.tenant, ledger.claims(gang)
+        every = lower + [running(other) for other in newest if yields(other) and ledger.is_borrowed(other, *whose)]
         if len(every) > len(leaving) + len(others):
             yield effects.Eviction.RECLAIMED, every
 
 
+def _least_loss(gang: gangs.Gang, holders: Holders, shrink: bool) -> gangs.Gang | None:
+    """Return the most with which a victim can run on, None if it can only leave whole."""
+    elastic = holders.elastic(holders.running(gang)) if shrink and gang.min_member else None
+    return gangs.first(gang, elastic.sizes[-1]) if elastic else None
+
+
 def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: Holders) -> bool:
-    """Return whether other tenants lose only gangs without which they still borrow, and one more."""
-    if not holders.ledger.quotas:
+    """Return whether other tenants lose only gangs without which they still borrow, and one more.
+
+    For a gang that borrows itself, they keep their fair share. In a tree, the victims also free all quota that it lacks.
+    """
+    ledger = holders.ledger
+    if not ledger.quotas:
         return True
-    counted = (holders.held[victim.gang.name].counted() for victim in victims)
-    others = sorted((other for other in counted if other.tenant != gang.tenant), key=holders.ledger.need)
-    return len(holders.ledger.borrowed(others)) == len(others)
+    others = [holders.parted(victim) for victim in victims if victim.gang.tenant != gang.tenant]
+    others.sort(key=lambda other: ledger.need(other[0]))
+    if ledger.tree.fair:
+        if holders.held_back is not None and not holders.ledger_without(victims).allows(gang):
+            return False
+        if all(holders.held[other.name].past_soft_limit for other, _ in others):  # they yield whatever the shares
+            return len(ledger.borrowed(other for other, _ in others)) == len(others)
+        ledger = holders.ledger_without(victim for victim in victims if victim.gang.tenant == gang.tenant)
+        if not ledger.entitled(gang):
+            claim = borrowers.Claim(ledger, gang, holders.now)
+            return not any(victim.gang.tenant == gang.tenant for victim in victims) and all(
+                claim.take(*other) for other in others
+            )
+    return len(ledger.borrowed((other for other, _ in others), by=gang)) == len(others)
 
 
 def preempt(
@@ -387,19 +439,14 @@ def borrowing(
 
     They were chosen so that the gang may take back what is its tenant's own. They would start again at once, on the same devices.
     """
-    if holders.held_back is None or gang.has_pod_rules:
+    if holders.held_back is None or gang.has_pod_rules or holders.ledger.tree.by_model:
         return plan
-    ledger, victims = holders.ledger.copy(), list(plan.victims)
+    ledger, victims = holders.ledger_without(plan.victims), list(plan.victims)
     held = {victim.gang.name: holders.held[victim.gang.name] for victim in victims}
-    for victim in victims:
-        holding = held[victim.gang.name]
-        ledger.charge(holding.counted(), -1)
-        if keeps := holders.pods_left(victim):
-            ledger.charge(gangs.first(holding.gang, keeps), +1)
     need = ledger.need(gangs.first(gang, len(plan.placement.grants)))
     for own in sorted(plan.victims, key=lambda each: (-held[each.gang.name].importance, -each.burden, each.gang.name)):
         rest = [victim for victim in victims if victim is not own]
-        allowed = own.quota and ledger.allows_more(gang.tenant, need + own.quota)
+        allowed = own.quota and own.gang.tenant == gang.tenant and ledger.allows_more(gang.tenant, need + own.quota)
         if allowed and is_free(victim_search.without(search.snapshot, rest), plan.placement.grants):
             victims, need = rest, need + own.quota
     return replace(plan, victims=tuple(victims), cost=sum(victim.price for victim in victims))
@@ -489,8 +536,11 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
     keeps them where they are: unlike a preemption, a move can wait.
     """
     staying = {*pool_replicas.warm(holders.held), *_guaranteed_against(gang, holders)}
+    ledger = holders.ledger
+    if ledger.tree.by_model:  # a gang moves only within its model, which one of several models can't be held to
+        staying |= {name for name, held in ledger.on_models.items() if len(held) > 1}
     able = [
-        holders.running(holding.counted())  # elsewhere it has as many pods as here
+        holders.running(ledger.on_same_models(holding.counted()))  # elsewhere it has as many pods as here
         for holding in holders.held
         if holding.gang.name not in staying
         and _is_movable(holding, gang)

@@ -186,7 +186,7 @@ class Machine(machine_state.MachineState):
                 counted = self.forget_hidden(gang.name)
                 self.hidden[gang.name] = gang
                 self.hidden_as[gang.name] = held_as, now - ran_s
-                self.ledger.charge(gang, +1)
+                self.ledger.book(gang, +1, now)
                 return counted
             case events.GangChanged():
                 return self._change(event, now)
@@ -243,9 +243,15 @@ class Machine(machine_state.MachineState):
                 return self._topology_changed(compiled, now)
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
-                self.ledger.quotas = {quota.tenant: quota for quota in quotas}
-                self.queue.regroup(bool(quotas))
+                self.count_tenants(self.scoring.topology)
                 return True
+            case events.TenantsChanged(tenants):
+                self.config = replace(self.config, tenants=tenants)
+                self.count_tenants(self.scoring.topology)
+                return True
+            case events.PastUseRestored(past):
+                self.ledger.shares.restore(past, now)
+                return False
             case events.PoliciesChanged(assignment):
                 self.scoring = self.scoring.assigned(assignment)
                 self.queue.forget()
@@ -307,6 +313,7 @@ class Machine(machine_state.MachineState):
         self.lasts_s.pop(name, None)
         self.budgets.pop(name, None)
         self.common_budgets.cover(name, ())
+        self.ledger.shares.preemptors.discard(name)
         if self.forget_hidden(name):
             return True
         if name in self.held:
@@ -868,6 +875,8 @@ class Machine(machine_state.MachineState):
         self.snapshot = snapshots.empty(compiled.topology)
         self.queue.forget()
         self._best.clear()
+        if self.config.tenants:
+            self.count_tenants(before)
         rows = compiled.topology.row
         for devices in (self._failed_gpus, self._tainted):
             self._renumber(devices, before)

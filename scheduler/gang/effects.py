@@ -12,6 +12,7 @@ class Eviction(Enum):
 
     PREEMPTED = "PreemptedByPriority"
     RECLAIMED = "QuotaReclaimed"
+    FAIR_SHARE = "FairSharing"
     NODE_FAILED = "NodeFailed"
     DEVICE_FAILED = "DeviceFailed"
     NODE_REMOVED = "NodeRemoved"
@@ -30,7 +31,7 @@ class Eviction(Enum):
         return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
 
 
-CHOSEN = (Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.MOVED)
+CHOSEN = (Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.FAIR_SHARE, Eviction.MOVED)
 """For these another gang could have left: those leave that lose least."""
 
 

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, run_times
+from scheduler.gang.tenants import fair_shares, specs
 from scheduler.model import advance_reservations, gangs, node_admission
 from scheduler.placement import scoring_policies, scorings
 from scheduler.snapshot import snapshots
@@ -382,6 +383,20 @@ class CalendarChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class TenantsChanged:
+    """These are all Tenant objects from now on; what runs is not touched."""
+
+    tenants: tuple[specs.Tenant, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PastUseRestored:
+    """What tenants borrowed under earlier leaders."""
+
+    known: tuple[fair_shares.PastUse, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class RunTimesRestored:
     """How long gangs ran under earlier leaders."""
 
@@ -428,6 +443,8 @@ Event = (
     | QuotasChanged
     | PoliciesChanged
     | CalendarChanged
+    | TenantsChanged
+    | PastUseRestored
     | RunTimesRestored
     | Tick
     | QueueAged
@@ -495,6 +512,10 @@ def describe(event: Event) -> str:
             return "scoring policies changed"
         case CalendarChanged():
             return "reservations changed"
+        case TenantsChanged():
+            return "tenants changed"
+        case PastUseRestored():
+            return "past use restored"
         case RunTimesRestored():
             return "run times restored"
         case _:

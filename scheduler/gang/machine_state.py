@@ -38,12 +38,13 @@ from scheduler.gang.constraints import (
 )
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.tenants import accounts, cluster_models, tenant_trees
 from scheduler.model import causes, gangs, node_admission, reasons
 from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots
+from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots, topologies
 
 KNOWN = 1000
 """Kinds of gangs of which the best bandwidth is kept."""
@@ -141,8 +142,28 @@ class MachineState:
 
     def __post_init__(self) -> None:
         self.snapshot = snapshots.empty(self.scoring.topology)
-        self.ledger = quotas.Ledger({quota.tenant: quota for quota in self.config.quotas})
-        self.queue.by_tenant = bool(self.config.quotas)
+        self.ledger = quotas.Ledger({})
+        if self.config.quotas or self.config.tenants:
+            self.count_tenants(self.scoring.topology)
+
+    def count_tenants(self, rows_of: topologies.Topology) -> None:
+        """Resolve the tree of tenants for the present cluster, and count what runs; its grants have the rows of a topology."""
+        config, shares = self.config, self.ledger.shares
+        models = cluster_models.of(self.scoring.topology) if config.tenants else None
+        tree = tenant_trees.resolve(config.quotas, config.tenants, models)
+        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares)
+        for holding in self.held:
+            self._book(holding, rows_of)
+        for gang in self.hidden.values():
+            self.ledger.book(gang, +1, self.now)
+        shares.update_all(self.ledger.use, self.now)
+        self.queue.regroup(bool(self.ledger.quotas))
+
+    def _book(self, holding: holdings.Holding, rows_of: topologies.Topology) -> None:
+        held: cluster_models.Held = ()
+        if self.ledger.tree.fair:
+            held = self.ledger.on_models[holding.gang.name] = cluster_models.held(rows_of, holding.placement.grants)
+        self.ledger.book(holding.counted(), +1, self.now, held)
 
     def copy(self, now: float = 0.0) -> Self:
         """Return an independent machine in the same state, which may decide in another thread: its caches are its own.
@@ -152,7 +173,7 @@ class MachineState:
         now : float
             The time, for questions about the future: the latest event may be long ago.
         """
-        other = type(self)(self.scoring.fresh(), self.config, self.tiers)
+        other = type(self)(self.scoring.fresh())
         for part in fields(self):
             value = getattr(self, part.name)
             if part.name != "scoring":
@@ -191,6 +212,8 @@ class MachineState:
         if key is None:  # the search for a gang that waits keeps these rules itself
             gang = excluded_domains.exclude_by_role(gang, staying, fleet)
             reserved = [*self._against_growth(gang), *self.calendar_against(gang)]
+            if self.ledger.tree.by_model and gang.name in held:
+                gang = self.ledger.restricted_running(gang, held[gang.name].counted())
         else:
             reserved = self.nodes_against(gang, key, lasts_s)
             gang = self.ledger.startable(gang, own=bool(gone) or self._owners_wait(gang))
@@ -227,13 +250,35 @@ class MachineState:
         borrowers: list[queues.Waiting] = []
         for entry in entries:
             if borrowers and borrowers[0].key[0] < entry.key[0]:
-                yield from borrowers
+                yield from self._by_share(borrowers)
                 borrowers = []
             if self.standing(entry.gang, entry.key) > entry.key:
                 borrowers.append(entry)
             else:
                 yield entry
-        yield from borrowers
+        yield from self._by_share(borrowers)
+
+    def _by_share(self, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
+        """Return borrowers of one priority in the order of their tenants' shares, where there are Tenant objects."""
+        if not self.ledger.tree.fair:
+            return iter(borrowers)
+        by_tenant: dict[str, list[queues.Waiting]] = {}
+        for entry in borrowers:
+            by_tenant.setdefault(entry.gang.tenant, []).append(entry)
+        lines = {tenant: (own[0].key, iter(own)) for tenant, own in by_tenant.items()}
+        return self.ledger.shares.in_turn(self.ledger.use, lines, self.now)
+
+    def _beside_starving(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
+        """Return a gang's `standing`, but before or behind a starving borrower as the shares of their tenants say.
+
+        Else the tenant with the oldest gangs would have every node reserved that gets free.
+        """
+        standing, starving = self.standing(gang, key), self.reservations.starving
+        if starving is None or standing == key or not self.ledger.tree.fair:
+            return standing
+        if self.ledger.goes_before(gang, starving.owner, self.now):
+            return key[0], AFTER_OWNERS_S / 2, key[2]
+        return (key[0], math.inf, key[2]) if self.ledger.goes_before(starving.owner, gang, self.now) else standing
 
     def _owners_wait(self, gang: gangs.Gang) -> bool:
         """Return whether an elastic gang had better start without pods that would borrow: these come when others have started."""
@@ -249,7 +294,7 @@ class MachineState:
             return []
         entry = self.queue.waiting.get(gang.name)
         lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
-        by_place = self.reservations.nodes_against(gang, self.standing(gang, key), lasts_s, self.now)
+        by_place = self.reservations.nodes_against(gang, self._beside_starving(gang, key), lasts_s, self.now)
         return by_place + self.calendar_against(gang)
 
     def calendar_against(self, gang: gangs.Gang) -> list[Reservation]:
@@ -279,7 +324,7 @@ class MachineState:
 
     def lineage(self, tenant: str) -> tuple[str, ...]:
         """Return a tenant and those above it, the nearest first."""
-        return (tenant,)
+        return tuple(name for name in self.ledger.tree[tenant].path if name != tenant_trees.FILE)
 
     def limits(self, gang: gangs.Gang) -> run_limits.Limits:
         """Return the time limits of a gang."""
@@ -440,7 +485,21 @@ class MachineState:
 
     def place(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | reasons.Rejection:
         """Ask the engine for places for a gang that waits, and for which some others have left."""
-        search, gang = self.search_for(entry.gang), self.asked_whole(entry, gone)
+        gang = self.asked_whole(entry, gone)
+        if not self.ledger.tree.by_model:
+            return self._place(entry, gang)
+        own = self.ledger.restricted(gang, own=True)
+        answer = self._place(entry, own)
+        if isinstance(answer, reasons.Rejection) and own is not gang:  # it borrows a model only if its own are taken
+            answer = self._place(entry, gang)
+        if isinstance(answer, placements.Placement) or self.ledger.restricted(entry.gang) is entry.gang:
+            return answer
+        models = tuple(sorted(self.ledger.models(self.ledger.startable(entry.gang))))
+        cause = Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)
+        return replace(answer.followed_by(cause), permanent=False)
+
+    def _place(self, entry: queues.Waiting, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+        search = self.search_for(entry.gang)
         gang, answer = self._on_booked_nodes(search, gang) or (gang, separate_roles.place(search, gang, self.held))
         if isinstance(answer, placements.Placement):
             gang, answer = soft_constraints.preferred(search, gang, entry.gang, answer, self.held)
@@ -591,7 +650,7 @@ class MachineState:
         """Return the nodes that a waiting gang may not use because they are reserved for a starving one."""
         gang, reserved = entry.gang, self.reservations.starving
         if reserved is None or not reserved.excludes(
-            gang, self.standing(gang, entry.key), entry.shape.lasts_s, self.now
+            gang, self._beside_starving(gang, entry.key), entry.shape.lasts_s, self.now
         ):
             return frozenset()
         return reserved.nodes
@@ -742,7 +801,7 @@ class MachineState:
         """Note that a gang holds its grants, which have been taken; unconfirmed ones expire."""
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
-        self.ledger.charge(holding.counted(), +1)
+        self._book(holding, self.scoring.topology)
         self.held.add(run_limits.timed(holding, self.limits(holding.gang), self.now))
 
     def forget_hidden(self, name: str) -> bool:
@@ -750,7 +809,7 @@ class MachineState:
         gang = self.hidden.pop(name, None)
         self.hidden_as.pop(name, None)
         if gang is not None:
-            self.ledger.charge(gang, -1)
+            self.ledger.book(gang, -1, self.now)
         return gang is not None
 
     def release(self, name: str) -> holdings.Holding:
@@ -765,7 +824,7 @@ class MachineState:
         holding = self.held.remove(name)
         self.reservations.remove(Purpose.MISSING_PODS, name)
         self.reservations.remove(Purpose.FOLLOWERS, name)
-        self.ledger.charge(holding.counted(), -1)
+        self.ledger.book(holding.counted(), -1, self.now, self.ledger.on_models.pop(name, ()))
         return holding
 
     def give_back(self, grants: Sequence[snapshots.Grant]) -> None:

@@ -4,6 +4,7 @@ import math
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal, get_args
 
+from scheduler.gang.tenants import specs
 from scheduler.model import time_limits
 
 Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
@@ -47,6 +48,8 @@ class QueueConfig:
     ----------
     quotas : tuple of Quota
         Empty for no quotas at all; otherwise a tenant that is not named has none and waits.
+    tenants : tuple of Tenant
+        The Tenant objects, which form one tree with `quotas`.
     preempt : bool
         Gangs of higher priority may evict gangs of lower priority, and tenants may reclaim what others borrowed.
     shrink : bool
@@ -88,6 +91,7 @@ class QueueConfig:
     _: KW_ONLY
     shrink: bool = False
     awaits_pods: bool = False
+    tenants: tuple[specs.Tenant, ...] = ()
     limits: time_limits.TimeLimits = time_limits.NONE
 
     def __post_init__(self) -> None:

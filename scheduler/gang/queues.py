@@ -126,6 +126,10 @@ class Shape:
         return self.blocked or (self.refusal is not None and self.whole_gpus > free_gpus)
 
 
+Head = tuple[Key, int, Shape]
+"""A shape with the place and the turn of its first gang."""
+
+
 @dataclass(slots=True, eq=False)
 class Queue:
     """All waiting gangs, and the shapes that some of them have.
@@ -200,7 +204,7 @@ class Queue:
                 entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
                 self._join(entry)
 
-    def heads(self, free_gpus: int) -> list[tuple[Key, int, Shape]]:
+    def heads(self, free_gpus: int) -> list[Head]:
         """Return a heap of the shapes that are not closed, by their first gangs."""
         heap = [
             (first.key, first.turn, shape)

@@ -1,6 +1,7 @@
 """One pass over the queue: who starts, who has to leave or move for it, and who is held back.
 
-Order. Gangs are looked at by priority, then submission; those last of a priority that would borrow from other tenants.
+Order. Gangs are looked at by priority, then submission; those last of a priority that would borrow from other tenants,
+in the order of their tenants' shares if there are Tenant objects.
 ``fifo`` stops at the first that does not fit; ``skip`` goes on to others that fit; ``easy`` goes on to those that do
 not delay the first, ``backfill`` to those that delay none ahead of them;
 ``quick`` is ``skip`` in the order of starvation deadlines. A running gang that lacks pods
@@ -115,6 +116,9 @@ class Service:
         snapshot = self.state.snapshot
         heads = self.state.queue.heads(snapshot.free_gpus)
         while heads:
+            if self.state.ledger.tree.fair and heads[0][0][1] > machine_state.AFTER_OWNERS_S / 2:
+                self._serve_borrowers(heads)
+                continue
             key, turn, shape = heapq.heappop(heads)
             entry = shape.head()
             if entry is None or shape.closed(snapshot.free_gpus) or self._held_back(entry):
@@ -127,6 +131,30 @@ class Service:
             following = shape.head()
             if entry.gone and following is not None:
                 heapq.heappush(heads, (following.key, following.turn, shape))
+
+    def _serve_borrowers(self, heads: list[queues.Head]) -> None:
+        """Take the shapes of the first priority off a heap, all of which borrow, and serve them by their tenants' shares."""
+        state, priority = self.state, heads[0][0][0]
+        by_tenant: dict[str, list[queues.Head]] = {}
+        while heads and heads[0][0][0] == priority:
+            _, turn, shape = heapq.heappop(heads)
+            if (first := shape.head()) is not None:
+                by_tenant.setdefault(first.gang.tenant, []).append((first.key, turn, shape))
+
+        def line(own: list[queues.Head]) -> Iterator[queues.Waiting]:
+            while own:
+                _, _, shape = heapq.heappop(own)
+                entry = shape.head()
+                if entry is not None and not shape.closed(state.snapshot.free_gpus):
+                    yield entry
+                    if entry.gone and (following := shape.head()) is not None:
+                        place = following.key, following.turn, shape
+                        heapq.heappush(own if following.key[0] == priority else heads, place)
+
+        lines = {tenant: (own[0][0], line(own)) for tenant, own in by_tenant.items()}
+        for entry in state.ledger.shares.in_turn(state.ledger.use, lines, self.now):
+            if not self._held_back(entry):
+                self._try(entry)
 
     def _serve_heads(self) -> None:
         """Serve ``fifo`` without quotas: the head starts or all wait."""

@@ -244,6 +244,8 @@ class Preemptor:
         left = {each.gang.name: self.holders.pods_left(each) for each in plan.victims}
         rivals = capacity_search.in_the_way(state.snapshot.topology, self.gang, weaker)
         why = {name: capacity_search.spared(name, left, rivals, self.holders) for name in left}
+        if reason is effects.Eviction.FAIR_SHARE:
+            state.ledger.shares.preemptors.add(self.gang.name)
         for name, pods in left.items():
             holding = state.held[name]
             state.preempt(holding, pods, reason.between(holding.gang, self.gang), self.now, why[name])

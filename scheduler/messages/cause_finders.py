@@ -47,6 +47,7 @@ WAITING: tuple[waits.Finder, ...] = (
     share_advice.rounded_up,
     empty_domains.counted,
     unavailable_nodes.reserved,
+    quota_advice.over_share,
     eviction_advice.not_preempted,
     eviction_advice.protected,
     unavailable_nodes.unschedulable,

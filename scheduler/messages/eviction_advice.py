@@ -171,7 +171,7 @@ def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
     others = (each.counted() for each in sorted(machine.held, key=lambda each: -each.decision))
     # As where victims are chosen, the gangs that stay are the first to count for their tenant's own quota.
-    borrowed = machine.ledger.borrowed(sorted(others, key=lambda other: (stays(other), other.priority)))
+    borrowed = machine.ledger.borrowed(sorted(others, key=lambda other: (stays(other), other.priority)), by=gang)
     names = {other.name for other in borrowed if stays(other) and not machine.held[other.name].ending}
     every = {other.name for other in borrowed} | {each.gang.name for each in machine.held if each.ending}
     if not names or not _fits_without(machine, gang, every):

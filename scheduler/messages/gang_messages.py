@@ -19,6 +19,7 @@ from scheduler.workloads import operators, outlines
 EVICTIONS = {
     effects.Eviction.PREEMPTED: "it is in the way of a gang of higher priority",
     effects.Eviction.RECLAIMED: "a tenant took back what this one had borrowed",
+    effects.Eviction.FAIR_SHARE: "its tenant borrows more than its fair share, and another one waits",
     effects.Eviction.NODE_FAILED: "a node of it failed",
     effects.Eviction.DEVICE_FAILED: "a device of it failed",
     effects.Eviction.NODE_REMOVED: "a node of it, or a device, is no longer in the cluster",

@@ -1,7 +1,8 @@
-"""Finds a gang whose tenant has no quota at all."""
+"""Finds a gang whose tenant has no quota at all, or more than its fair share."""
 
 from collections.abc import Iterator
 
+from scheduler.gang.tenants import tenant_trees
 from scheduler.messages import waits, wording
 from scheduler.model import gangs, names, reasons
 from scheduler.model.causes import Cause
@@ -10,9 +11,35 @@ wording.define(
     UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose one by the label " + names.TENANT
 )
 
+OUTRANKED = reasons.SHORTAGES | {
+    reasons.Reason.QUOTA,
+    reasons.Reason.QUEUED,
+    reasons.Reason.CLOSED,
+    reasons.Reason.DOMAIN,
+}
+"""Reasons behind which it may be that other borrowers go first."""
+
 
 @waits.when({reasons.Reason.QUOTA})
 def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the tenant of a gang if ``--quotas`` does not name it."""
-    if gang.tenant not in wait.machine.ledger.quotas:
+    """Yield the tenant of a gang if there is a ``--quotas`` file, and neither that nor a Tenant object names it."""
+    ledger = wait.machine.ledger
+    if gang.tenant not in ledger.quotas and (not ledger.tree.fair or tenant_trees.FILE in ledger.tree.nodes):
         yield Cause.of("UnknownTenant", tenant=gang.tenant)
+
+
+@waits.when(OUTRANKED)
+def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the tenant of a borrower if gangs of other tenants wait that go first by their shares."""
+    machine, ledger = wait.machine, wait.machine.ledger
+    if not ledger.tree.fair or gang.name not in machine.queue.waiting or ledger.entitled(gang):
+        return
+    if not ledger.allows(gang) and ledger.scope(gang).node == gang.tenant:
+        return
+    heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
+    for other in heads:
+        if ledger.goes_before(other, gang, machine.now) and (
+            ledger.allows(other) or ledger.scope(other).node != other.tenant
+        ):
+            yield Cause.of("OverFairShare", tenant=ledger.tree.sides(gang.tenant, other.tenant)[0][-1])
+            return

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from scheduler.gang import run_times
 from scheduler.gang.reservations import reserved_capacity
-from scheduler.messages import calendar_messages, wording
+from scheduler.messages import calendar_messages, tenant_messages, wording
 from scheduler.model import devices, gangs, node_admission, requests
 from scheduler.model.causes import Cause
 from scheduler.model.node_admission import Admission, Taint
@@ -232,6 +232,8 @@ wording.define(
         f"they use {_gpus(used)} of the tenant's own {counted(nominal, 'GPU')}, and this one asks for {_gpus(need)} more"
     ),
 )
+
+wording.define(**tenant_messages.WORDS)
 
 wording.define(
     NothingToBorrow=lambda gpus: (

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.gang import effects, events, queue_config, quotas
+from scheduler.gang.tenants import cluster_models, specs, tenant_trees
 from scheduler.model import gangs, nodes, reasons
 from scheduler.record import lines, logs
 from scheduler.snapshot import snapshots, topologies
@@ -32,6 +33,7 @@ def check(log: logs.Log) -> Iterator[Violation]:
     LogError
     """
     ledger = _Ledger(log.fleet(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
+    ledger.tenants = log.head.config.tenants
     for entry in log.entries():
         yield from (Violation(entry.number, *broken) for broken in ledger.apply(entry))
 
@@ -82,6 +84,8 @@ class _Ledger:
     fleet: topologies.Topology
     limits: tuple[queue_config.Quota, ...]
     first_release: bool
+    tenants: tuple[specs.Tenant, ...] = ()
+    _tree: tenant_trees.Tree | None = None
     accounts: dict[str, _Account] = field(default_factory=dict)
     hidden: set[str] = field(default_factory=set)
     uses: defaultdict[str, dict[str, list[_Use]]] = field(default_factory=lambda: defaultdict(dict))
@@ -134,9 +138,11 @@ class _Ledger:
                     account.asked = (gang,)
                     yield from self._hold(gang.name, (gang,), grants)
             case events.TopologyChanged(scoring):
-                self.fleet = scoring.topology
+                self.fleet, self._tree = scoring.topology, None
             case events.QuotasChanged(limits):
-                self.limits = limits
+                self.limits, self._tree = limits, None
+            case events.TenantsChanged(tenants):
+                self.tenants, self._tree = tenants, None
 
     def _place(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Broken:
         name, pods = decision.gang, len(decision.grants)
@@ -195,7 +201,23 @@ class _Ledger:
         self._release(name)
         self.accounts.pop(name, None)
 
+    def _beyond_tree(self, name: str, tenant: str) -> _Broken:
+        """Check the limits on all models together, of a tenant and its ancestors."""
+        tree = self._tree = self._tree or tenant_trees.resolve(self.limits, self.tenants, cluster_models.of(self.fleet))
+        for node in (node for node in tree[tenant].path if node != tenant_trees.FILE):
+            most = tree[node].limit().ceiling
+            if most < tenant_trees.UNLIMITED:
+                used = sum(milli for other, milli in self.used.items() if node in tree[other].path)
+                if used > most:
+                    yield (
+                        "S5",
+                        f"with gang {name}, tenant {node} holds {used / quotas.WHOLE:g} of {most // quotas.WHOLE} GPUs",
+                    )
+
     def _beyond_quota(self, name: str, tenant: str) -> _Broken:
+        if self.tenants:
+            yield from self._beyond_tree(name, tenant)
+            return
         quota = next((quota for quota in self.limits if quota.tenant == tenant), queue_config.Quota(tenant, 0))
         used, total = self.used[tenant] / quotas.WHOLE, self.used.total() / quotas.WHOLE
         if not self.limits or used <= quota.nominal:

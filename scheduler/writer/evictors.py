@@ -48,7 +48,7 @@ MISSED = "Muster's webhook was not asked when this pod was made; the next one ge
 
 SPARED = "the pod stays: it could not be deleted, and no other gang needs its devices any more"
 
-FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value)
+FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value, effects.Eviction.FAIR_SHARE.value)
 """Reasons of evictions that make room for another gang."""
 
 Condition = dict[str, str]

@@ -237,6 +237,7 @@ class Reservations:
         gang = entry.gang
         for each in self._by_purpose[Purpose.QUOTA].values():
             applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
+            applies = applies and not ledger.goes_before(gang, each.owner, now)
             if applies and (gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)):
                 return each
         return None

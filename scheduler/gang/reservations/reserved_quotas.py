@@ -53,7 +53,7 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
                 return
         elif ledger.beyond_guarantee(gang, shape.least_milli):
             continue  # quota that other gangs leave would not help it
-        elif not ledger.allows_more(gang.tenant, shape.least_milli):
+        elif not (ledger.allows(gang) if ledger.tree.by_model else ledger.allows_more(gang.tenant, shape.least_milli)):
             if ledger.reaches(gang):  # else other tenants use what is theirs
                 yield entry
                 return
@@ -83,7 +83,7 @@ def _reservation(state: machine_state.MachineState, entry: queues.Waiting) -> Re
 
 def _free_at(state: machine_state.MachineState, entry: queues.Waiting) -> float:
     """Return when enough gangs are expected to have ended, of its tenant and of those that borrow."""
-    gang, trial = entry.gang, state.ledger.copy()
+    gang, trial = entry.gang, state.ledger.trial()
     counted = [(holding, holding.counted()) for holding in state.held]
     ends = [
         (state.expected_end(holding), holding.decision, own)

@@ -37,7 +37,7 @@ def hold_for_earlier_executors(
     of_tenant = [other for other in others if other.gang.tenant == asked.tenant]
 
     def in_quota(milli: int) -> bool:
-        return quotas.Ledger(machine.ledger.quotas).allows_more(asked.tenant, milli)
+        return machine.ledger.idle().allows_more(asked.tenant, milli)
 
     def in_fleet(milli: int) -> bool:
         return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE

@@ -1,0 +1,107 @@
+"""The GPU models of a cluster: how many GPUs each has, which of them a gang may use, and which it holds."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from scheduler.model import gangs, node_admission, requests
+from scheduler.model.machine_models import gpu_models
+from scheduler.snapshot import admissions, snapshots, topologies
+
+Held = tuple[tuple[str, int], ...]
+"""GPU milli by model."""
+
+NO_MODEL = "a model with quota"
+"""What a request asks for of whose models none is left: an empty list would accept all."""
+
+REFERENCE_MIB = gpu_models.H100_SXM5_80.memory_mib
+"""A GPU with so much memory has the default weight 1."""
+
+REMEMBERED = 1000
+"""Requests of which the usable models are remembered."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ClusterModels:
+    """What is known of the models of one topology.
+
+    Attributes
+    ----------
+    gpus : dict of model to int
+        Sorted by model.
+    weights : dict of model to float
+        By memory, which every source of GPUs publishes and which roughly follows the price; 1 where it is unknown.
+    """
+
+    fleet: topologies.Topology | None = None
+    gpus: dict[str, int] = field(default_factory=dict)
+    weights: dict[str, float] = field(default_factory=dict)
+    _spellings: dict[str, str] = field(default_factory=dict)
+    _usable: dict[tuple[tuple[str, ...], node_admission.Admission], frozenset[str]] = field(default_factory=dict)
+
+    def named(self, name: str) -> str | None:
+        """Return the model that a name or a product label stands for, None if the cluster has no such GPU."""
+        return self._spellings.get(folded(name))
+
+    def usable(self, pod: requests.PodRequest) -> frozenset[str]:
+        """Return the models that a pod can get, by its claims, selectors and tolerations."""
+        return frozenset().union(*(self._usable_by(each) for each in (pod, *pod.alternatives) if each.gpus))
+
+    def _usable_by(self, pod: requests.PodRequest) -> frozenset[str]:
+        key = pod.gpu_models, replace(pod.nodes, closed=()) if pod.nodes.closed else pod.nodes
+        found = self._usable.get(key)
+        if found is None and self.fleet is not None:
+            shapes = np.unique(self.fleet.shape[admissions.admitted(self.fleet, key[1]).lasting]).tolist()
+            there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
+            if len(self._usable) >= REMEMBERED:
+                self._usable.clear()
+            found = self._usable[key] = there.intersection(pod.gpu_models or there)
+        return found or frozenset()
+
+
+def of(fleet: topologies.Topology) -> ClusterModels:
+    """Count the GPUs of a topology by model."""
+    counts: Counter[str] = Counter()
+    weights: dict[str, float] = {}
+    for shape, nodes in Counter(fleet.shape.tolist()).items():
+        for gpu in fleet.shapes[shape].machine.gpus:
+            counts[gpu.model.name] += nodes
+            weights[gpu.model.name] = round(gpu.model.memory_mib / REFERENCE_MIB, 2) or 1.0
+    spellings = {folded(name): model.name for name, model in gpu_models.PRODUCTS.items() if model.name in counts}
+    spellings |= {folded(name): name for name in sorted(counts)}
+    return ClusterModels(fleet, dict(sorted(counts.items())), weights, spellings)
+
+
+def folded(name: str) -> str:
+    """Return the name of a model without what differs between its spellings.
+
+    >>> folded("NVIDIA-H100-80GB-HBM3") == folded("h100 80GB HBM3")
+    True
+    """
+    return "".join(filter(str.isalnum, name.lower())).removeprefix("nvidia")
+
+
+def held(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> Held:
+    """Return what some grants hold of each model."""
+    milli: Counter[str] = Counter()
+    for grant in grants:
+        gpus, own = fleet.nodes[grant.node].gpus, grant.gpus
+        for gpu in own:
+            milli[gpus[gpu].model.name] += max(1, grant.gpu_milli // len(own))
+    return tuple(sorted(milli.items()))
+
+
+def restricted(gang: gangs.Gang, models: Collection[str]) -> gangs.Gang:
+    """Return a gang that accepts only some of its models. Alternatives keep their positions, which placements refer to."""
+
+    def among(accepted: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(sorted(model for model in models if not accepted or model in accepted)) or (NO_MODEL,)
+
+    def narrow(pod: requests.PodRequest) -> requests.PodRequest:
+        parts = tuple(replace(part, models=among(part.models)) for part in pod.gpu_parts)
+        own = among(pod.gpu_models) if pod.gpus else pod.gpu_models
+        return replace(pod, gpu_models=own, gpu_parts=parts, alternatives=tuple(map(narrow, pod.alternatives)))
+
+    return replace(gang, roles=tuple(replace(role, request=narrow(role.request)) for role in gang.roles))

@@ -1,0 +1,37 @@
+"""The causes of a refusal by a limit in the tree."""
+
+from scheduler.gang.tenants import accounts
+from scheduler.gang.tenants.specs import ANY
+from scheduler.gang.tenants.tenant_trees import FILE, ROOT, WHOLE
+from scheduler.model.causes import Cause
+
+
+def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, minimum: int) -> list[Cause]:
+    """Return why a tenant may not have so much more; `minimum` are the pods of an elastic gang that need it, else 0."""
+    tree, node = use.tree, use.tree[tenant]
+    if node.path[-1] == FILE and found.node != ROOT:
+        return _of_file(use, tenant, need, minimum)
+    if node.has_children:
+        return [Cause.of("TenantHasChildren", tenant=tenant)]
+    if not node.is_object and tenant in tree.problems:
+        return [tree.problems[tenant][0]]
+    if found.node == ROOT:
+        return [Cause.of("NotLent", model=found.model)]
+    nominal, ceiling, _ = tree[found.node].limit(found.model)
+    if not ceiling:
+        unknown = [each for each in tree.problems.get(found.node, ()) if each.reason == "UnknownGpuModel"]
+        return [Cause.of("NoQuota", tenant=found.node, model=found.model), *unknown]
+    used = use.of(found.node, found.model)
+    if used + need <= ceiling and found.node != tenant:
+        return [Cause.of("NotLent", model=found.model)]
+    most = ceiling if used + need > ceiling else nominal  # a guaranteed gang borrows nothing
+    return [Cause.of("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)]
+
+
+def _of_file(use: accounts.Accounts, tenant: str, need: int, minimum: int) -> list[Cause]:
+    (nominal, ceiling, _), pool, used = use.tree[tenant].limit(ANY), use.tree[FILE].limit(ANY).nominal, use.of(tenant)
+    own, borrow = nominal // WHOLE, (ceiling - nominal) // WHOLE
+    causes = [Cause.of("QuotaUsed", used=used, nominal=own, borrow=borrow, need=need, minimum=minimum)]
+    if used + need <= ceiling:
+        causes.append(Cause.of("NothingToBorrow", gpus=pool // WHOLE) if pool < used + need else Cause("LendersBusy"))
+    return causes

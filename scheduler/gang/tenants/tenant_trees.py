@@ -1,0 +1,273 @@
+"""Resolves Tenant objects and the ``Quotas`` file into one tree, with limits in GPU milli.
+
+The tenants of the file are the children of one group, which has the sum of their quotas and borrows nothing.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from scheduler.gang import queue_config
+from scheduler.gang.tenants import cluster_models, specs
+from scheduler.gang.tenants.specs import ANY
+from scheduler.model import devices
+from scheduler.model.causes import Cause
+
+WHOLE = devices.WHOLE_GPU_MILLI
+
+UNLIMITED = 10**15
+
+ROOT = ""
+FILE = "/quotas"
+"""The group of the file's tenants; no label has such a value."""
+
+HALF_LIFE_S = 86_400.0
+
+DEPTH = 16
+"""Most levels of the tree."""
+
+
+class Limit(NamedTuple):
+    """What a node is guaranteed, what it may hold with what it borrows, and what it does not lend even when idle."""
+
+    nominal: int = 0
+    ceiling: int = UNLIMITED
+    withheld: int = 0
+
+
+OPEN = Limit()
+SHUT = Limit(ceiling=0)
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A tenant in the tree.
+
+    Attributes
+    ----------
+    path : tuple of str
+        Its name, then those of its ancestors, without `ROOT`.
+    limits : Mapping of model to Limit
+        For a model that is missing, `OPEN`.
+    stated : frozenset of str
+        The models, or `ANY`, whose nominal quota tells what is its own from what it borrows.
+    gpu_weights : Mapping of model to float
+    is_object : bool
+        Whether it has a Tenant object that is in the tree.
+    """
+
+    path: tuple[str, ...]
+    limits: Mapping[str, Limit] = field(default_factory=dict)
+    stated: frozenset[str] = frozenset({ANY})
+    weight: float = 1.0
+    half_life_s: float = HALF_LIFE_S
+    gpu_weights: Mapping[str, float] = field(default_factory=dict)
+    is_object: bool = False
+    has_children: bool = False
+
+    def limit(self, model: str = ANY) -> Limit:
+        """Return its limit for a model."""
+        return self.limits.get(model, OPEN)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Tree:
+    """All tenants.
+
+    Attributes
+    ----------
+    fair : bool
+        Whether there are Tenant objects. Only then do borrowers take turns by their shares.
+    by_model : bool
+        Whether any quota names a model.
+    idle_load : Mapping of (node, model) to int
+        What the children of each node withhold while nothing runs.
+    problems : Mapping of tenant to tuple of Cause
+    """
+
+    nodes: Mapping[str, Node] = field(default_factory=dict)
+    models: cluster_models.ClusterModels = field(default_factory=cluster_models.ClusterModels)
+    fair: bool = False
+    by_model: bool = False
+    idle_load: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    problems: Mapping[str, tuple[Cause, ...]] = field(default_factory=dict)
+
+    def __getitem__(self, tenant: str) -> Node:
+        """Return a node. A tenant that nothing names gets no GPUs if there is a file, and else borrows at the top."""
+        node = self.nodes.get(tenant)
+        if node is not None:
+            return node
+        if FILE in self.nodes:
+            return Node((tenant, FILE), {ANY: SHUT}, gpu_weights=self.models.weights)
+        return Node((tenant,), gpu_weights=self.models.weights)
+
+    def sides(self, one: str, other: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the paths of two tenants below their lowest common ancestor."""
+        left, right = self[one].path, self[other].path
+        while left and right and left[-1] == right[-1]:
+            left, right = left[:-1], right[:-1]
+        return left, right
+
+    def quotas(self) -> dict[str, queue_config.Quota]:
+        """Return what each named tenant may have of all models together; one without a limit may borrow the cluster."""
+        found, cluster = {}, sum(self.models.gpus.values())
+        for name, node in self.nodes.items():
+            nominal, ceiling, _ = node.limit()
+            borrow = (ceiling - nominal) // WHOLE if ceiling < UNLIMITED else max(0, cluster - nominal // WHOLE)
+            if name not in (ROOT, FILE):
+                found[name] = queue_config.Quota(name, nominal // WHOLE, borrow)
+        return found
+
+
+def resolve(
+    quotas: Iterable[queue_config.Quota],
+    tenants: Sequence[specs.Tenant] = (),
+    models: cluster_models.ClusterModels | None = None,
+) -> Tree:
+    """Return the tree of the file's quotas and some Tenant objects. An object replaces the file's row of its name."""
+    builder = _Builder(models or cluster_models.ClusterModels(), {tenant.name: tenant for tenant in tenants})
+    builder.add_objects()
+    builder.add_file(list(quotas))
+    nodes = builder.nodes
+    if tenants:
+        counts = {ANY: sum(builder.models.gpus.values()), **builder.models.gpus}
+        nodes[ROOT] = Node((), {model: Limit(ceiling=gpus * WHOLE) for model, gpus in counts.items()})
+    by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
+    return Tree(nodes, builder.models, bool(tenants), by_model, _idle_load(nodes), builder.problems)
+
+
+def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
+    """Return a tenant and its ancestors, or why they do not lead to the top."""
+    path = [name]
+    while parent := parents[path[-1]]:
+        if parent in path:
+            return Cause.of("ParentCycle", names=(*path, parent))
+        if parent not in parents:
+            return Cause.of("UnknownParent", tenant=path[-1], parent=parent)
+        if len(path) == DEPTH:
+            return Cause.of("TreeTooDeep", levels=DEPTH)
+        path.append(parent)
+    return tuple(path)
+
+
+@dataclass(slots=True)
+class _Builder:
+    models: cluster_models.ClusterModels
+    tenants: dict[str, specs.Tenant]
+    nodes: dict[str, Node] = field(default_factory=dict)
+    problems: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
+    children: dict[str, list[str]] = field(default_factory=dict)
+
+    def add_file(self, quotas: Sequence[queue_config.Quota]) -> None:
+        pool, weights = 0, self.models.weights
+        for quota in quotas:
+            if quota.tenant in self.tenants:
+                self._report(quota.tenant, Cause("AlsoInQuotasFile"))
+                continue
+            limit = Limit(quota.nominal * WHOLE, (quota.nominal + quota.borrow) * WHOLE)
+            self.nodes[quota.tenant] = Node((quota.tenant, FILE), {ANY: limit}, gpu_weights=weights)
+            pool += limit.nominal
+        if quotas:
+            self.nodes[FILE] = Node((FILE,), {ANY: Limit(pool, pool)}, gpu_weights=weights, has_children=True)
+
+    def add_objects(self) -> None:
+        parents, paths = {name: tenant.parent for name, tenant in self.tenants.items()}, []
+        for name in sorted(self.tenants):
+            path = lineage(name, parents)
+            if isinstance(path, Cause):
+                self._report(name, path)
+                self.nodes[name] = Node((name,), {ANY: SHUT}, gpu_weights=self.models.weights)
+            else:
+                paths.append(path)
+                self.children.setdefault(parents[name], []).append(name)
+        paths.sort(key=len)
+        for path in paths:
+            self.nodes[path[0]] = self._node(path)
+        for path in reversed(paths):
+            self._add_up(path[0])
+        for path in paths:
+            self._scale_children(path[0])
+
+    def _report(self, name: str, problem: Cause) -> None:
+        self.problems[name] = (*self.problems.get(name, ()), problem)
+
+    def _model(self, tenant: str, name: str) -> str | None:
+        model = self.models.named(name)
+        if model is None:
+            self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.gpus)))
+        return model
+
+    def _node(self, path: tuple[str, ...]) -> Node:
+        tenant = self.tenants[path[0]]
+        above = self.nodes[path[1]] if path[1:] else Node((), gpu_weights=self.models.weights)
+        own = {model: weight for name, weight in tenant.gpu_weights if (model := self._model(tenant.name, name))}
+        limits = dict(self._limits(tenant))
+        if tenant.quotas and ANY not in limits:  # it may use only the models that it lists
+            limits = dict.fromkeys(self.models.gpus, SHUT) | limits
+            stated = frozenset(limits)
+            nominal, ceiling, withheld = (sum(each[part] for each in limits.values()) for part in range(3))
+            limits[ANY] = Limit(nominal, min(ceiling, UNLIMITED), withheld)
+        else:
+            stated = frozenset({ANY, *limits})
+        half_life_s = above.half_life_s if tenant.half_life_s is None else tenant.half_life_s
+        weights = {**above.gpu_weights, **own} if own else above.gpu_weights
+        return Node(path, limits, stated, tenant.weight, half_life_s, weights, True, tenant.name in self.children)
+
+    def _limits(self, tenant: specs.Tenant) -> Iterator[tuple[str, Limit]]:
+        for quota in tenant.quotas:
+            model = self._model(tenant.name, quota.model) if quota.model else ANY
+            if model is None:
+                continue
+            there = self.models.gpus[model] if model else sum(self.models.gpus.values())
+            nominal = quota.nominal.gpus(there) * WHOLE
+            borrow, lend = (
+                UNLIMITED if limit is None else limit.gpus(there) * WHOLE
+                for limit in (quota.borrowing_limit, quota.lending_limit)
+            )
+            yield model, Limit(nominal, min(nominal + borrow, UNLIMITED), max(0, nominal - lend))
+
+    def _promised(self, name: str, model: str) -> int:
+        return sum(self.nodes[child].limit(model).nominal for child in self.children[name])
+
+    def _add_up(self, name: str) -> None:
+        """Give a parent the sum of its children's nominal quotas, for all of which it says nothing."""
+        if name not in self.children:
+            return
+        node = self.nodes[name]
+        sums = {model: Limit(self._promised(name, model)) for model in (ANY, *self.models.gpus)}
+        by_model = not self.tenants[name].quotas and all(ANY not in self.nodes[c].stated for c in self.children[name])
+        stated = frozenset(self.models.gpus) if by_model else node.stated
+        self.nodes[name] = replace(node, limits={**sums, **node.limits}, stated=stated)
+
+    def _scale_children(self, name: str) -> None:
+        """Lower nominal quotas in proportion where they add up to more than the parent's."""
+        for model in (*self.models.gpus, ANY) if name in self.children else ():
+            has, promised = self.nodes[name].limit(model).nominal, self._promised(name, model)
+            if promised <= has:
+                continue
+            problem = Cause.of("OverPromised", parent=name, model=model, has=has // WHOLE, promised=promised // WHOLE)
+            self._report(name, problem)
+            for child in self.children[name]:
+                if nominal := self.nodes[child].limit(model).nominal:
+                    self.nodes[child] = _lowered(self.nodes[child], model, nominal * has // promised // WHOLE * WHOLE)
+                    self._report(child, problem)
+
+
+def _lowered(node: Node, model: str, nominal: int) -> Node:
+    """Return a node with a lower nominal quota for a model, and for all together if that is only the sum of its models."""
+    less = node.limit(model).nominal - nominal
+    limits = dict(node.limits)
+    for each in {model} if ANY in node.stated else {model, ANY}:
+        before = node.limit(each)
+        limits[each] = Limit(before.nominal - less, before.ceiling, min(before.withheld, before.nominal - less))
+    return replace(node, limits=limits, stated=node.stated if model else node.stated | {ANY})
+
+
+def _idle_load(nodes: Mapping[str, Node]) -> dict[tuple[str, str], int]:
+    load: dict[tuple[str, str], int] = {}
+    for name, node in sorted(nodes.items(), key=lambda each: -len(each[1].path)):
+        parent = node.path[1] if node.path[1:] else ROOT
+        for model, limit in node.limits.items() if name != ROOT else ():
+            if claim := max(limit.withheld, load.get((name, model), 0)):
+                load[parent, model] = load.get((parent, model), 0) + claim
+    return load

@@ -1,0 +1,45 @@
+"""The words for limits, shares and problems in the tree of tenants."""
+
+from scheduler.gang.tenants import tenant_trees
+from scheduler.messages import wording
+from scheduler.model import names
+from scheduler.model.reasons import some
+
+NAMED = 8
+"""GPU models that a message names."""
+
+
+def _gpus(model: str) -> str:
+    return f"{model} GPUs" if model else "GPUs"
+
+
+def _who(tenant: str) -> str:
+    return "the group of the tenants in --quotas" if tenant == tenant_trees.FILE else f"tenant {tenant}"
+
+
+WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the arguments of `wording.define`
+    LimitReached=lambda tenant, model, used, most, need: (
+        f"{_who(tenant)} uses {used / 1000:g} of at most {most} {_gpus(model)}, and the gang asks for {need / 1000:g} more"
+    ),
+    NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",
+    NotLent=lambda model: f"the idle {_gpus(model)} belong to tenants whose lendingLimit does not lend them",
+    TenantHasChildren="tenant {tenant} is a parent, and only its children run gangs: name one by the label "
+    + names.TENANT,
+    ModelsWithQuota=lambda tenant, models: f"tenant {tenant} has quota for it only on {some(models, NAMED)} now",
+    OverFairShare=lambda tenant: (
+        f"{_who(tenant)} has borrowed more for its weight than other tenants that wait, so their gangs go first; "
+        "see kubectl get tenants"
+    ),
+    UnknownParent="the parent {parent} of tenant {tenant} is no Tenant object: create it, or change spec.parent",
+    ParentCycle=lambda names: f"the parents form a cycle, {' -> '.join(names)}: change one spec.parent",
+    TreeTooDeep="the tree has more than {levels} levels: give the tenant a higher parent",
+    AlsoInQuotasFile="--quotas names this tenant too, and that row is ignored: remove it",
+    UnknownGpuModel=lambda model, known: (
+        f"the cluster has no GPU model {model}, so it counts as 0 until such nodes join: "
+        + (f"its models are {some(known, NAMED)}" if known else "it has no GPUs yet")
+    ),
+    OverPromised=lambda parent, model, has, promised: (
+        f"the children of {parent} have nominal quotas of {promised} {_gpus(model)} and it has {has}, so theirs are "
+        "lowered in proportion: raise the parent's, or lower the children's"
+    ),
+)
