@@ -53,7 +53,7 @@ check: $(STAMP) ## within a minute: lint, import contracts, the tests of the fol
 
 test: stages ## lint, import contracts, types and the quick tests; needs no Go, no root and no other program
 
-test-cluster: stages ## all other tests: real clusters, other programs, slow ones; needs root
+test-cluster: stages ## tests with real clusters and other programs, and slow ones; needs root
 
 # tests/stages.py gives each test one stage. `make test test-cluster` overlaps the stages of both targets.
 STAGES.test := lint arch types quick-waiting quick-computing
@@ -98,7 +98,7 @@ stage-waiting: modules kernels parts
 	@$(call aside,$(PYTEST_STAGE) -n 3 --dist worksteal $(EVERY_TEST))
 
 stage-installation: modules parts
-	@$(call aside,$(PYTEST_STAGE) -s tests)
+	@$(call aside,$(PYTEST_STAGE) -s tests/installation tests/installation_on_nodes)
 
 # Real clusters have leases and time limits of their own: no stage that needs the processor on time runs beside them.
 stage-testbed: modules parts $(filter stage-quick-waiting stage-waiting,$(MAKECMDGOALS))
@@ -116,6 +116,7 @@ test-next: $(STAMP) ## the assumptions on the next Kubernetes too, which is buil
 
 nightly: $(STAMP) ## new random examples for every property (hours), all end-to-end tests, all kills
 	HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal -q -m "not testbed" --timeout 7200 tests
+	MUSTER_TESTBED_REQUIRED=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q --stage=nightly tests
 	$(MAKE) test-live test-install
 
 test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, and with each branch of the GPU driver

@@ -9,6 +9,7 @@ os.environ["PYTHONDONTWRITEBYTECODE"] = ""  # each program that a test starts wo
 os.environ.setdefault(
     "GRPC_ENABLE_FORK_SUPPORT", "0"
 )  # before gRPC is loaded: its handlers abort children that only exec
+os.environ.setdefault("GOGC", "400")  # Kubernetes' programs collect garbage less often: cores are scarcer than memory
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -18,6 +18,11 @@ def patient(seconds: float) -> float:
     return seconds * FACTOR
 
 
+def pause_s(waited_s: float) -> float:
+    """Return how long to pause before asking a real cluster again: each question takes processor time from it."""
+    return min(0.5, 0.05 + waited_s / 10)
+
+
 async def until(ask: Callable[[], Any], within_s: float = patient(20)) -> Any:
     """Ask until the answer is true, and return it; the answer may be awaitable."""
     async with asyncio.timeout(within_s):

@@ -3,6 +3,7 @@
 ``pytest --stage=NAME`` runs the stages whose names begin so: ``--stage=quick`` is the pytest part of `make test`.
 """
 
+import fnmatch
 import inspect
 import os
 from collections.abc import Generator, Iterator
@@ -15,6 +16,7 @@ from tests.testbed import build, fixtures
 
 TESTS = Path(__file__).parent
 STAGES = ("quick-waiting", "quick-computing", "waiting", "computing", "testbed", "installation")
+"""Those of CI. The stage ``nightly`` has the tests of `NIGHTLY`."""
 COMPUTING = (
     *("architecture/", "bench/", "claims/", "cluster/", "forecast/", "gang/", "kueue/", "lifecycle/", "messages/"),
     *("model/", "node_rules/", "objects/", "placement/", "record/", "scenarios/", "simulator/", "snapshot/"),
@@ -29,11 +31,26 @@ REAL_TIME = (
     "simulator/test_workers.py",
 )
 """The exceptions in those folders: they wait for other processes, or for real time to pass."""
+NIGHTLY = (
+    # They test pinned programs and how the testbed starts them, so no change to Muster alters their result.
+    "testbed/assumptions/",
+    "testbed/lifecycle/",
+    "testbed/test_controllers.py",
+    # CI runs them on the newest Kubernetes, and the driver's main path on the oldest too.
+    "driver/on_nodes/test_floor.py::test_a_pair_",
+    "driver/on_nodes/test_floor.py::test_a_reboot_",
+    "driver/on_nodes/test_floor.py::test_an_upgrade_",
+    "driver/on_nodes/test_floor.py::test_killed_",
+    "driver/on_nodes/test_floor.py::test_slices_",
+    "driver/on_nodes/test_limits.py::*[[]1.34",
+    "driver/publish/test_first_fit_live.py::*[[]1.34",
+)
+"""Patterns for the beginning of a test's ID. Those that match and need a real cluster are left to `make nightly`."""
 EXTERNAL_FIXTURES = {"page", "traces"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--stage", choices=("quick", *STAGES), help="run the tests of one stage")
+    parser.addoption("--stage", choices=("quick", *STAGES, "nightly"), help="run the tests of one stage")
 
 
 def stage_of(item: pytest.Item) -> str:
@@ -42,7 +59,8 @@ def stage_of(item: pytest.Item) -> str:
     if "installation" in marks:
         return "installation"
     if "testbed" in marks:
-        return "testbed"
+        is_nightly = any(fnmatch.fnmatchcase(item.nodeid, f"tests/{pattern}*") for pattern in NIGHTLY)
+        return "nightly" if is_nightly else "testbed"
     kind = "computing" if "computing" in marks else "waiting"
     return kind if marks & {"slow", "external"} else f"quick-{kind}"
 

@@ -23,8 +23,25 @@ from tests.testbed import build
     ],
 )
 def test_marks_decide_the_stage(marks: str, stage: str) -> None:
-    item = types.SimpleNamespace(iter_markers=lambda: [getattr(pytest.mark, name) for name in marks.split()])
-    assert stages.stage_of(item) == stage
+    assert stages.stage_of(item("test_any.py::test", marks)) == stage
+
+
+@pytest.mark.parametrize(
+    ("name", "marks", "stage"),
+    [
+        ("driver/on_nodes/test_limits.py::test[1.34 with gates]", "testbed", "nightly"),
+        ("driver/on_nodes/test_limits.py::test[1.37]", "testbed", "testbed"),
+        ("testbed/lifecycle/test_networks.py::test", "testbed", "nightly"),
+        ("testbed/lifecycle/test_ports.py::test", "", "quick-waiting"),
+    ],
+)
+def test_only_listed_tests_with_a_cluster_are_left_to_the_night(name: str, marks: str, stage: str) -> None:
+    assert stages.stage_of(item(name, marks)) == stage
+
+
+def item(name: str, marks: str) -> types.SimpleNamespace:
+    marked = [getattr(pytest.mark, mark) for mark in marks.split()]
+    return types.SimpleNamespace(nodeid=f"tests/{name}", iter_markers=lambda: marked)
 
 
 def test_the_two_targets_run_every_stage_once() -> None:
@@ -40,7 +57,8 @@ def test_a_quick_test_gets_no_part_of_the_testbed() -> None:
 
 
 def test_the_listed_paths_exist() -> None:
-    assert [name for name in (*stages.COMPUTING, *stages.REAL_TIME) if not (stages.TESTS / name).exists()] == []
+    names = (*stages.COMPUTING, *stages.REAL_TIME, *(pattern.partition("::")[0] for pattern in stages.NIGHTLY))
+    assert [name for name in names if not (stages.TESTS / name).exists()] == []
 
 
 def test_slow_functions_are_found_in_a_report(tmp_path: Path) -> None:

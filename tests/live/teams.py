@@ -16,7 +16,7 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import sites, work
-from tests.patience import patient
+from tests.patience import patient, pause_s
 from tests.support import live
 from tests.testbed.controllers import manifests, webhooks
 
@@ -239,7 +239,7 @@ class Team:
         while time.monotonic() - began < patient(within_s):
             if answer := await ask():
                 return answer
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(pause_s(time.monotonic() - began))
         raise AssertionError(
             f"not within {patient(within_s):g} s; the last answer was {str(answer)[:500]}; {await self.story()}"
         )

@@ -134,11 +134,14 @@ class Group:
 
 
 def until(deadline_s: float, pause_s: float = 0.05) -> Iterator[float]:
-    """Yield the elapsed seconds again and again until the deadline has passed."""
+    """Yield the elapsed seconds again and again until the deadline has passed.
+
+    A costly question, such as a run of kubectl, earns a longer pause: it takes the processor from what is waited for.
+    """
     began, deadline_s = time.monotonic(), patient(deadline_s)
     while (spent := time.monotonic() - began) < deadline_s:
         yield spent
-        time.sleep(pause_s)
+        time.sleep(max(pause_s, min(0.5, 2 * (time.monotonic() - began - spent))))
 
 
 def tail(log: Path, lines: int = 25) -> str:
