@@ -166,6 +166,10 @@ class GangIndex:
         """Have a gang looked at again."""
         self._mark((gang,))
 
+    def defer_until_bound(self, gang: str) -> bool:
+        """Have a gang looked at when its pods are bound, or soon; return False if it waits for more than that."""
+        return self.progress.defers_until_bound(gang, self._members.get(gang, {}))
+
     def mark_all(self) -> None:
         """Have every gang looked at again."""
         self._mark(list(self._heeded))
@@ -303,13 +307,19 @@ class GangIndex:
         same = _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ()))
         if old == new and before is not None and (same or self._is_deferred(new.key, before, after)):
             self.starting.setdefault(new.key, {})[after.uid] = after
-        else:
-            self.dirty[new.key] = new
-            self.progress.cancel(new.key)
+        elif not ((before is None or (old == new and _got_claims(before, after))) and self._is_forming(new.key, after)):
+            self._mark_now(new)
+
+    def _mark_now(self, gang: observed_gangs.Identity) -> None:
+        self.dirty[gang.key] = gang
+        self.progress.cancel(gang.key)
+
+    def _is_forming(self, gang: str, pod: pods.Pod) -> bool:
+        return self.progress.defers_arrival(gang, pod, self._members[gang], self.derived.get(gang))
 
     def _is_deferred(self, gang: str, before: pods.Pod, after: pods.Pod) -> bool:
         only_placed = _alike(before, after, *pods.STATUS, *pods.PLACEMENT)
-        return only_placed and self.progress.defers_pod(gang, before, after, self._members[gang].values())
+        return only_placed and self.progress.defers_pod(gang, before, after, self._members[gang])
 
     def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
         """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
@@ -394,8 +404,10 @@ class GangIndex:
             if (gang := self._identity.get(user)) is None:
                 continue
             members = self._members[gang.key]
-            if not self.progress.defers_claim(gang.key, change, members[user], members.values()):
-                self.dirty[gang.key] = gang
+            if change.before is None and claim.rows is None and self._is_forming(gang.key, members[user]):
+                continue
+            if not self.progress.defers_claim(gang.key, change, members[user], members):
+                self._mark_now(gang)
 
 
 def _is_bystander(pod: pods.Pod | None) -> bool:
@@ -403,6 +415,11 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
     if pod is None or pod.claims or pod.extended or pod.gates:
         return False
     return not any(key.startswith(names.PREFIX) for key in pod.annotations)
+
+
+def _got_claims(before: pods.Pod, after: pods.Pod) -> bool:
+    """Return whether all that has happened to a pod is that the claim controller has named its claims."""
+    return not all(ref.claim for ref in before.claims) and _alike(before, after, "version", "claims")
 
 
 def _has_any(pod: pods.Pod, labels: Iterable[str]) -> bool:

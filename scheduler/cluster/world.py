@@ -269,7 +269,7 @@ class World:
         self.live = fleet.Fleet(self.options, self.gangs.mark_waiting, allocated=self._devices_in_use)
         self.store = mirror.Mirror(self.api, watched(), self.changed, serving=self._serving)
         self.gangs.objects = mirrored_objects.MirroredObjects(self)
-        self.gangs.progress = plan_progress.PlanProgress(lambda uid: uid in self.planned, self._reconcile)
+        self.gangs.progress = plan_progress.PlanProgress(lambda uid: uid in self.planned, self._reconcile, self.store)
         self.indexed = pod_sets.PodSets(self.store)
 
     @contextlib.contextmanager

@@ -43,9 +43,13 @@ class Postpone:
 
 @dataclass(slots=True)
 class Requeue:
-    """Reconcile a gang in the next turn, with all its stages."""
+    """Reconcile a gang in the next turn, with all its stages.
+
+    With `when_bound`, one that only waits for kube-scheduler is reconciled when its pods are bound, or after a moment.
+    """
 
     gang: TrackedGang
+    when_bound: bool = False
 
 
 class Task(enum.Enum):

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events, preemptible_gangs
-from scheduler.lifecycle import transitions
+from scheduler.lifecycle import gang_phases, transitions
 from scheduler.lifecycle.actions import (
     Decide,
     EvictGang,
@@ -46,7 +46,8 @@ def write_succeeded(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     gang.released(now)
     ctx.refused.released(gang)
     yield Report(gang, Topic.UNGATED)
-    yield Requeue(gang)
+    # Whatever was seen of the gang during the write has waited for its end.
+    yield Requeue(gang, when_bound=not isinstance(gang.phase, gang_phases.Writing))
 
 
 def write_failed(

@@ -61,8 +61,9 @@ def perform(core: Decisions, action: actions.Action, now: float) -> None:
             core.decide(event, now)
         case Report():
             _report(core, action)
-        case actions.Requeue(gang):
-            registry.look_again(gang)
+        case actions.Requeue(gang, when_bound):
+            if not (when_bound and core.known.gangs.defer_until_bound(gang.key)):
+                registry.look_again(gang)
         case actions.Postpone(gang, until):
             registry.postpone(gang, until)
         case actions.Write(gang, plan, before):

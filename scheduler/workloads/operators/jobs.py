@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.model import names
 from scheduler.objects import kueue, pods
 from scheduler.workloads import (
@@ -72,13 +72,29 @@ def share(job: JsonObject | None) -> tuple[str, int]:
     return group_rules.of_template(template) or group_rules.marked(named), spec.get("parallelism", 1)
 
 
+def _without_counts(job: JsonDict) -> JsonDict:
+    """Project a Job so that it stays the same while its controller counts the pods that come and start."""
+    metadata = {key: value for key, value in job["metadata"].items() if key not in ("managedFields", "resourceVersion")}
+    status = {
+        key: value for key, value in (job.get("status") or {}).items() if key not in ("active", "ready", "terminating")
+    }
+    return {**job, "metadata": metadata, "status": status}
+
+
 class Job(interfaces.WorkloadOperator):
     """batch/v1."""
 
     kind, prefix = KIND, "job"
     watches = (
         watched_kinds.WatchedKind(
-            "batch", "jobs", ("v1",), "Each is a gang, or a part of one.", KIND, required=True, pod_group=share
+            "batch",
+            "jobs",
+            ("v1",),
+            "Each is a gang, or a part of one.",
+            KIND,
+            read=_without_counts,
+            required=True,
+            pod_group=share,
         ),
     )
     kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")

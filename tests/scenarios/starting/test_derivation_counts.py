@@ -39,21 +39,45 @@ def bound(derivation: derivations.Derivation) -> int:
 
 
 @pytest.mark.parametrize(("kind", "size"), [("bare", 1), ("job", 4), ("job", 8)])
-def test_a_plan_costs_two_derivations_whatever_its_size(
+def test_a_gang_is_derived_when_it_is_complete_and_when_it_is_bound(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation], kind: str, size: int
 ) -> None:
     async def play(town: towns.Town) -> None:
         town.submit(towns.Gang("train", kind, size, 1))
         await asyncio.sleep(600)
         planned = next(turn for turn, each in enumerate(derived, 1) if each.stages[0].complete)
-        assert planned <= 2 * size, "once for each pod, and once for its claim"
-        assert len(derived) - planned <= 2 and bound(derived[-1]) == size
+        assert planned <= min(size, 2), "once to learn its size, and once when all pods and claims are there"
+        assert len(derived) - planned == 1 and bound(derived[-1]) == size
         assert town.home.scheduler is not None and town.home.scheduler.loop is not None
         index = town.home.scheduler.loop.known.gangs
         assert len(index.derived) == 1
         town.end("train")
         await asyncio.sleep(60)
         assert not index.derived
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+def test_nominations_and_the_counts_of_a_job_derive_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation]
+) -> None:
+    async def play(town: towns.Town) -> None:
+        bind = town.server.controllers._bind
+        monkeypatch.setattr(town.server.controllers, "_bind", lambda _: "")
+        town.submit(towns.Gang("train", "job", 4, 1))
+        await asyncio.sleep(3)
+        [node], before = scenarios.nodes(town), len(derived)
+        assert town.home.scheduler is not None and town.home.scheduler.loop is not None
+        index = town.home.scheduler.loop.known.gangs
+        for count, pod in enumerate(town.pods(), 1):
+            seen = index.derived["default/job-train"]
+            town.patch("pods", pod["metadata"]["name"], {"status": {"nominatedNodeName": node}}, "status")
+            town.patch("jobs.batch", "train", {"status": {"active": count}}, "status")
+            await asyncio.sleep(3 * LAG_S)
+            assert index.derived["default/job-train"] is seen, "the gang was not even reconciled"
+            bind(pod)
+        await asyncio.sleep(60)
+        assert len(derived) == before + 1 and bound(derived[-1]) == 4
 
     scenarios.run(tmp_path, monkeypatch, play)
 
