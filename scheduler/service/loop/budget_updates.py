@@ -90,7 +90,7 @@ class BudgetUpdates:
         there = known.indexed.in_namespace(namespace)
         budgets = list(self._budgets.get(namespace, {}).values())
         corrected = [disruption_budgets.corrected(budget, there, leaving) for budget in budgets]
-        leaving &= known.by_uid.keys()
+        leaving -= {uid for uid in leaving if uid not in known.by_uid}
         if leaving or corrected != budgets:
             self._corrected[namespace] = corrected
         else:
