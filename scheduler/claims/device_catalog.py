@@ -287,6 +287,7 @@ def of(
     drivers: tuple[str, ...] = (claims.DRIVER,),
     slices: Iterable[resource_slices.ResourceSlice] = (),
     labels: Mapping[str, Mapping[str, str]] | None = None,
+    before: Catalog | None = None,
 ) -> Catalog:
     """Return the catalog of a fleet's machines.
 
@@ -296,6 +297,8 @@ def of(
         Of other drivers.
     labels : mapping of node to mapping
         All labels of each node, where some of these slices are not of one node.
+    before : Catalog, optional
+        An earlier one. A shape whose first machine is the same object is not decoded again.
     """
     machines, slices = tuple(machines), tuple(slices)
     grouped: dict[Key, list[node_devices.NodeDevices]] = {}
@@ -304,8 +307,9 @@ def of(
         if node.driver:
             grouped.setdefault(_key(node), []).append(node)
         else:
-            plugged.update(gpu.model.name for gpu in node.topology.gpus)
-    shapes = tuple(_shape(alike[0]) for alike in grouped.values())
+            plugged.update(gpu.model.name for gpu in node.topology.gpus[:1])  # a plugin has one model on a node
+    known = {id(alike[0]): shape for shape, alike in zip(before.shapes, before.machines, strict=True)} if before else {}
+    shapes = tuple(known.get(id(alike[0])) or _shape(alike[0]) for alike in grouped.values())
     rows = {key: row for row, key in enumerate(grouped)}
     return Catalog(
         shapes=shapes,

@@ -1,6 +1,7 @@
 """Where the machines stand: which labels make levels, and the domains of every node."""
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+import itertools
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.model import levels, nodes
@@ -12,6 +13,10 @@ class Paths:
 
     levels: tuple[str, ...] = ()
     domains: Mapping[str, Sequence[str]] = field(default_factory=dict)
+
+
+Reading = tuple[tuple[str, ...], str, str]
+"""The domains of a node by its labels or the fabric file, its NVLink domain, and its TPU slice."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +33,16 @@ class NodeDomains:
         Nodes that no tree can hold beside those before them.
     owners : dict of uuid to node
         Of the GPUs of all nodes on `paths`.
+    readings : dict of node to (machine, its domains)
+        What was read of each machine, by the fabric file and the labels in `read_by`.
     """
 
     named: Mapping[str, str] = field(default_factory=dict)
     paths: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     rejected: Mapping[str, str] = field(default_factory=dict)
     owners: Mapping[str, str] = field(default_factory=dict)
+    readings: Mapping[str, tuple[nodes.NodeTopology, Reading]] = field(default_factory=dict, compare=False, repr=False)
+    read_by: tuple[Paths, tuple[str, ...]] | None = field(default=None, compare=False, repr=False)
 
 
 Machines = Mapping[str, nodes.NodeTopology]
@@ -65,32 +74,94 @@ def places(
     NVLink domains and TPU slices are levels in any case. Where `labels` does not say which, it is the finest that holds
     them whole.
     """
-    ordered: tuple[str, ...] = ()
-    if not given.levels:
-        ordered = tuple(labels) or tuple(key for key in levels.merge(orders) if key != levels.CLIQUE)
-    every = (*given.levels, *ordered)
-    nothing = ("",) * len(given.levels)
-    paths = {
-        name: (*given.domains.get(name, nothing), *_domains(machine, ordered)) for name, machine in machines.items()
+    return _places(machines, given, _ordered(given, labels, orders), settled, NodeDomains(owners=owners))
+
+
+def update(
+    before: NodeDomains, machines: Machines, given: Paths, labels: Sequence[str], orders: Iterable[Sequence[str]]
+) -> NodeDomains:
+    """Do as `places`, with the nodes of an earlier result settled; only machines that are other objects are read."""
+    return _places(machines, given, _ordered(given, labels, orders), before.paths, before)
+
+
+def _ordered(given: Paths, labels: Sequence[str], orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
+    return () if given.levels else tuple(labels) or tuple(key for key in levels.merge(orders) if key != levels.CLIQUE)
+
+
+def _places(
+    machines: Machines, given: Paths, ordered: tuple[str, ...], settled: Container[str], before: NodeDomains
+) -> NodeDomains:
+    known = before.readings if before.read_by == (given, ordered) else {}
+    changed = {name for name, machine in machines.items() if name not in known or known[name][0] is not machine}
+    readings = {
+        name: (machine, _read(machine, given, ordered)) if name in changed else known[name]
+        for name, machine in machines.items()
     }
+    examples: dict[Reading, str] = {}  # the nodes of a rack read the same, so one stands for all
+    example_of = {name: examples.setdefault(reading, name) for name, (_, reading) in readings.items()}
+    keys, shared = _paths({name: reading for reading, name in examples.items()}, given, ordered)
+    shared = _made_distinct(shared, machines)
+    paths = {name: shared[example] for name, example in example_of.items()}
+
+    # A node can contradict another only by a UUID or by a name, so all others need no check.
+    owners = dict(before.owners) if before.readings else {}
+    for name in before.readings.keys() & changed | before.readings.keys() - machines.keys():
+        _disown(owners, name, before.readings[name][0])
+    suspects = changed | (before.rejected.keys() & machines.keys())
+    suspects |= {owners[gpu.uuid] for name in suspects for gpu in machines[name].gpus if gpu.uuid in owners}
+    suspects |= _namesakes(paths, shared.values())
+    checked = {name: path for name, path in paths.items() if name in suspects}
+    rejected = dict(_misfits(machines, checked, settled, before.owners))
+    for name in checked:
+        if name in rejected:
+            _disown(owners, name, machines[name])
+            del paths[name]
+        else:
+            owners |= {gpu.uuid: name for gpu in machines[name].gpus if gpu.uuid}
+    return NodeDomains(levels.names(keys), paths, rejected, owners, readings, (given, ordered))
+
+
+def _read(machine: nodes.NodeTopology, given: Paths, ordered: Sequence[str]) -> Reading:
+    labels = dict(machine.labels)
+    from_file = given.domains.get(machine.name, ("",) * len(given.levels))
+    tpu_slice = labels.get(levels.NODE_POOL, "") if levels.TPU_TOPOLOGY in labels else ""
+    path = (*from_file, *(levels.domain(machine, labels, key) for key in ordered))
+    return path, levels.domain(machine, labels, levels.CLIQUE), tpu_slice
+
+
+def _paths(
+    readings: Mapping[str, Reading], given: Paths, ordered: tuple[str, ...]
+) -> tuple[list[str], dict[str, tuple[str, ...]]]:
+    """Return the labels that make levels, and the domains of some nodes at these."""
+    every = (*given.levels, *ordered)
+    paths = {name: path for name, (path, _, _) in readings.items()}
     if levels.CLIQUE not in ordered:
-        cliques = {name: levels.domain(each, dict(each.labels), levels.CLIQUE) for name, each in machines.items()}
+        cliques = {name: clique for name, (_, clique, _) in readings.items()}
         every, paths = _with_level(levels.CLIQUE, cliques, every, paths)
-    if levels.NODE_POOL not in every and any((slices := _tpu_slices(machines)).values()):
+    slices = {name: tpu_slice for name, (_, _, tpu_slice) in readings.items()}
+    if levels.NODE_POOL not in every and any(slices.values()):
         every, paths = _with_level(levels.NODE_POOL, slices, every, paths)
-    used = [i for i, column in enumerate(zip(*paths.values(), strict=True)) if any(column)]
-    narrowed = {name: tuple(path[i] for i in used) for name, path in paths.items()}
-    narrowed = _made_distinct(narrowed)
-    rejected = dict(_misfits(machines, narrowed, settled, owners))
-    kept = {name: path for name, path in narrowed.items() if name not in rejected}
-    uuids = {gpu.uuid: name for name in kept for gpu in machines[name].gpus if gpu.uuid}
-    return NodeDomains(levels.names([every[i] for i in used]), kept, rejected, uuids)
+    used = [any(column) for column in zip(*paths.values(), strict=True)]
+    narrowed = {name: tuple(itertools.compress(path, used)) for name, path in paths.items()}
+    return list(itertools.compress(every, used)), narrowed
 
 
-def _tpu_slices(machines: Machines) -> dict[str, str]:
-    """Return the TPU slice of each node, "" for none."""
-    labelled = ((name, dict(machine.labels)) for name, machine in machines.items())
-    return {name: own.get(levels.NODE_POOL, "") if levels.TPU_TOPOLOGY in own else "" for name, own in labelled}
+def _disown(owners: dict[str, str], name: str, machine: nodes.NodeTopology) -> None:
+    for gpu in machine.gpus:
+        if owners.get(gpu.uuid) == name:
+            del owners[gpu.uuid]
+
+
+def _namesakes(paths: Mapping[str, tuple[str, ...]], distinct: Collection[tuple[str, ...]]) -> set[str]:
+    """Return the nodes that have the name of a domain, or are in a domain whose name means something else too."""
+    level_of = {"cluster": -1}
+    steps = (step for path in distinct for step in _steps(path))
+    ambiguous = {step for step, level in steps if level_of.setdefault(step, level) != level}
+    named = level_of.keys() & paths.keys()
+    if not (ambiguous := ambiguous | named):
+        return set()
+    affected = {path for path in distinct if any(step in ambiguous for step, _ in _steps(path))}
+    return named | {name for name, path in paths.items() if path in affected}
 
 
 def _with_level(
@@ -112,20 +183,18 @@ def _common(first: tuple[str, ...], other: tuple[str, ...]) -> tuple[str, ...]:
     return first[: next(differ, min(len(first), len(other)))]
 
 
-def _domains(machine: nodes.NodeTopology, keys: Sequence[str]) -> tuple[str, ...]:
-    labels = dict(machine.labels)
-    return tuple(levels.domain(machine, labels, key) for key in keys)
-
-
-def _made_distinct(paths: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
+def _made_distinct(paths: Mapping[str, tuple[str, ...]], names: Iterable[str]) -> dict[str, tuple[str, ...]]:
     """Add the number of the level to a domain whose full name means a node, or a coarser domain on other nodes.
 
     A rack named like a block is no contradiction where its branch has no blocks.
     """
-    coarsest = dict.fromkeys((*paths, "cluster"), -1)
-    for path in paths.values():
-        for step, level in _steps(path):
-            coarsest[step] = min(level, coarsest.get(step, level))
+    coarsest = dict.fromkeys((*names, "cluster"), -1)
+    steps = [step for path in paths.values() for step in _steps(path)]
+    for step, level in steps:
+        if coarsest.setdefault(step, level) > level:
+            coarsest[step] = level
+    if all(coarsest[step] == level for step, level in steps):
+        return dict(paths)
     return {name: tuple(_distinct(path, coarsest)) for name, path in paths.items()}
 
 

@@ -4,9 +4,9 @@ Their controller sees the node when Muster does, so pods that have waited for it
 Muster reads no DaemonSets: what one will ask for is taken from its pod on another node with GPUs.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Set
 
-from scheduler.cluster import world
+from scheduler.cluster import mirror, world
 from scheduler.objects import nodes, pods
 
 WAIT_S = 3.0
@@ -20,17 +20,30 @@ def expected(names: Collection[str], known: world.World, before: Nodes) -> Itera
 
     One that had no pod on a node as it was `before`, though it might have, is kept away by its affinity.
     """
-    samples: dict[str, pods.Pod] = {}
-    served: set[tuple[str, str]] = set()
-    for pod in known.indexed.of(known.indexed.of_daemons) if names else ():
-        if not (pod.claims or pod.gone):
-            served.add((pod.node or pod.pinned, pod.owner.uid))
-            if pod.owner.uid not in samples and (machine := known.live.machine(pod.node)) and machine.topology.gpus:
-                samples[pod.owner.uid] = pod
+    if not names:
+        return
+    indexed = known.indexed
+    samples = {uid: pod for uid, keys in indexed.of_daemons.items() if (pod := _sample(keys, known))}
+    unbound = (pod for keys in indexed.of_daemons.values() for pod in indexed.of(keys & indexed.waiting))
+    there = (*unbound, *(pod for name in names for pod in indexed.on_node(name)))
+    served = {(pod.node or pod.pinned, pod.owner.uid) for pod in there if not (pod.claims or pod.gone)}
     for node in filter(None, map(known.live.node, sorted(names))):
         lacking = (pod for uid, pod in sorted(samples.items()) if (node.name, uid) not in served)
         was = before.get(node.name)
         yield from ((node.name, pod) for pod in lacking if _may_run(pod, node) and not (was and _may_run(pod, was)))
+
+
+def _sample(keys: Set[mirror.Key], known: world.World) -> pods.Pod | None:
+    """Return the first of some pods that runs on a node with GPUs. Usually that is the first of all, so none are sorted."""
+
+    def suits(key: mirror.Key) -> bool:
+        pod = known.store["pods"][key]
+        machine = known.live.machine(pod.node)
+        return machine is not None and bool(machine.topology.gpus) and not (pod.claims or pod.gone)
+
+    first = min(keys)
+    found = first if suits(first) else min(filter(suits, keys), default=None)
+    return None if found is None else known.pod(found)
 
 
 def _may_run(pod: pods.Pod, node: nodes.Node) -> bool:

@@ -7,6 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.cluster import fleet, foreign_usage
+from scheduler.cluster.machines import own_taints
 from scheduler.gang import foreign_pods
 from scheduler.objects import resource_slices
 from scheduler.snapshot import snapshots
@@ -17,10 +18,10 @@ FOREIGN_MIG = resource_slices.DeviceTaint("muster.dev/foreign-mig-instance", "",
 """Muster's driver puts it on a GPU with MIG instances that it did not create."""
 
 HOLDERS = {
-    fleet.PLUGGED: "held by the device plugin",
-    fleet.CONTESTED: "held by another driver",
-    fleet.PASSED: "passed through to a virtual machine",
-    fleet.RENAMED: "in use under a former name",
+    own_taints.PLUGGED: "held by the device plugin",
+    own_taints.CONTESTED: "held by another driver",
+    own_taints.PASSED: "passed through to a virtual machine",
+    own_taints.RENAMED: "in use under a former name",
     FOREIGN_MIG: "held by MIG instances that Muster did not create",
 }
 """Muster's own taints that say who has a healthy GPU. Every other taint counts as a failure."""
@@ -53,7 +54,7 @@ def of(
     """
     topology = snapshot.topology
     failed = snapshot.failed_gpus.copy()
-    held = {fleet.PLUGGED: np.zeros_like(failed), fleet.CONTESTED: np.zeros_like(failed)}
+    held = {own_taints.PLUGGED: np.zeros_like(failed), own_taints.CONTESTED: np.zeros_like(failed)}
     bits: dict[int, dict[str, int]] = {}
     for node, device, taint in compiled.tainted:
         row, masks = topology.row.get(node), held.get(taint) if taint in HOLDERS else failed
@@ -69,5 +70,5 @@ def of(
         idle = taken.gpus if taken else ()
         in_use = (gpu for gpu in reversed(range(int(topology.gpus[row]))) if gpu not in idle)
         failed[row] |= sum(1 << gpu for gpu in (*idle, *in_use)[:count])
-    by_plugin = held[fleet.PLUGGED] & ~failed
-    return Unavailable(failed, by_plugin, held[fleet.CONTESTED] & ~failed & ~by_plugin)
+    by_plugin = held[own_taints.PLUGGED] & ~failed
+    return Unavailable(failed, by_plugin, held[own_taints.CONTESTED] & ~failed & ~by_plugin)

@@ -109,8 +109,7 @@ def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rate
         tabulated = shape.gpus <= subsets.DENSE_GPUS
         unions.append(_unions(fleet, shape.gpus, rule, len(unions)) if tabulated else np.zeros(0, dtype=np.int64))
         rings.append(shape.bandwidth_table.astype(np.int64) if tabulated else np.zeros(0, dtype=np.int64))
-        masks = range(1 << shape.gpus) if tabulated else ()
-        nics.append(np.array([outward(shape, mask) for mask in masks], dtype=np.int64))
+        nics.append(_outward_table(shape) if tabulated else np.zeros(0, dtype=np.int64))
     return Rates(
         union=np.concatenate([*unions, END]),
         union_start=_starts(unions),
@@ -220,6 +219,12 @@ def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints)
 def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]:
     """Return ring and NIC bandwidth of a mask of a shape that has no tables."""
     return fleet.shapes[shape].bandwidth(mask), outward(fleet.shapes[shape], mask)
+
+
+@lru_cache(maxsize=256)
+def _outward_table(shape: shapes.NodeShape) -> Ints:
+    """Return `outward` of every mask. Shapes outlast the fleets of a live cluster."""
+    return np.array([outward(shape, mask) for mask in range(1 << shape.gpus)], dtype=np.int64)
 
 
 def outward(shape: shapes.NodeShape, mask: int) -> int:

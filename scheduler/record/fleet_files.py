@@ -1,14 +1,20 @@
-"""A compiled fleet as bytes, and back: what a decision log needs to decide again."""
+"""A compiled fleet as bytes, and back: what a decision log needs to decide again.
+
+A file has a whole fleet, or its difference from an earlier one.
+"""
 
 import hashlib
+import itertools
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
 import networkx as nx
+import numpy as np
 
 from scheduler.model import fabrics
 from scheduler.model.nodes import NodeTopology
-from scheduler.snapshot import topologies
+from scheduler.snapshot import topologies, trees
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +61,123 @@ def load(data: bytes) -> topologies.Topology:
         if parent >= 0:
             graph.add_edge(document.names[parent], name)
     return topologies.compile_topology(fabrics.Fabric(graph, document.levels), tie=document.tie)
+
+
+class _Whole(msgspec.Struct):
+    """A `_Document` whose machines stay encoded."""
+
+    levels: tuple[str, ...]
+    names: list[str]
+    level: list[int]
+    parent: list[int]
+    nodes: list[msgspec.Raw]
+    tie: list[int]
+
+
+class _Vertex(msgspec.Struct):
+    """A domain or a node. Its parent is named, since numbers change with every node that comes before it."""
+
+    name: str
+    level: int
+    parent: str | None
+    machine: msgspec.Raw
+
+
+class _Difference(msgspec.Struct):
+    """The tree in preorder, as new vertices and ranges of those of the fleet `base`. Names break ties."""
+
+    base: str
+    levels: tuple[str, ...]
+    vertices: list[tuple[int, int] | _Vertex]
+
+
+_DIFFERENCE = b'{"base":'
+_NO_MACHINE = msgspec.Raw(b"null")
+
+
+def dump_difference(
+    base: str, before: topologies.Topology, after: topologies.Topology, most: int
+) -> tuple[bytes, int] | None:
+    """Return a fleet as its difference from the one that is named `base`, with the number of machines in that.
+
+    None if there are more than `most`, if the levels have changed, or if the fleet does not break ties by name.
+    """
+    tree, unchanged = after.tree, topologies.unchanged_rows(before, after.nodes)
+    by_tie = [after.nodes[row].name for row in np.argsort(after.tie).tolist()]
+    if tree.levels != before.tree.levels or by_tie != sorted(by_tie):
+        return None
+    known = trees.vertices(before.tree)
+    old = np.array([known.get(name, -1) for name in tree.names])
+    old_parent = np.where(tree.parent < 0, -1, old[tree.parent])
+    same = (old >= 0) & (before.tree.level[old] == tree.level) & (before.tree.parent[old] == old_parent)
+    same[tree.vertex] &= unchanged >= 0
+    same[1:] &= old_parent[1:] >= 0
+    if (machines := int((~same[tree.vertex]).sum())) > most:
+        return None
+    continues = same[1:] & same[:-1] & (np.diff(old) == 1)
+    starts = [0, *(np.flatnonzero(~continues) + 1).tolist()]
+    vertices: list[tuple[int, int] | _Vertex] = []
+    for start, end in zip(starts, [*starts[1:], len(old)], strict=True):
+        vertices.append((int(old[start]), int(old[end - 1]) + 1) if same[start] else _vertex(after, start))
+    return msgspec.json.encode(_Difference(base, tree.levels, vertices)), machines
+
+
+def _vertex(fleet: topologies.Topology, vertex: int) -> _Vertex:
+    tree = fleet.tree
+    name, level, parent = tree.names[vertex], int(tree.level[vertex]), int(tree.parent[vertex])
+    is_node = level == len(tree.levels) - 1
+    machine = msgspec.Raw(msgspec.json.encode(fleet.nodes[fleet.row[name]])) if is_node else _NO_MACHINE
+    return _Vertex(name, level, tree.names[parent] if parent >= 0 else None, machine)
+
+
+def whole(name: str, read: Callable[[str], bytes]) -> bytes:
+    """Return a fleet as `dump` writes it; `read` returns the file of a name.
+
+    Raises
+    ------
+    ValueError
+        A file is no fleet, or a difference does not fit its base.
+    """
+    data, differences = read(name), dict[str, _Difference]()
+    while data.startswith(_DIFFERENCE):
+        if name in differences:
+            raise ValueError(f"fleet {name} is its own base")
+        differences[name] = msgspec.json.decode(data, type=_Difference)
+        name = differences[name].base
+        data = read(name)
+    if not differences:
+        return data
+    try:
+        vertices = _vertices(msgspec.json.decode(data, type=_Whole))
+        for difference in reversed(differences.values()):
+            parts = ([each] if isinstance(each, _Vertex) else vertices[slice(*each)] for each in difference.vertices)
+            vertices = list(itertools.chain.from_iterable(parts))
+        return msgspec.json.encode(_joined(difference.levels, vertices))
+    except LookupError as error:
+        raise ValueError(f"a difference from fleet {name} does not fit it") from error
+
+
+def _vertices(fleet: _Whole) -> list[_Vertex]:
+    nodes = (vertex for vertex, level in enumerate(fleet.level) if level == len(fleet.levels) - 1)
+    machines = dict(zip(nodes, fleet.nodes, strict=True))
+    return [
+        _Vertex(name, level, fleet.names[parent] if parent >= 0 else None, machines.get(vertex, _NO_MACHINE))
+        for vertex, (name, level, parent) in enumerate(zip(fleet.names, fleet.level, fleet.parent, strict=True))
+    ]
+
+
+def _joined(levels: tuple[str, ...], vertices: list[_Vertex]) -> _Whole:
+    number = {vertex.name: number for number, vertex in enumerate(vertices)}
+    nodes = [vertex for vertex in vertices if vertex.level == len(levels) - 1]
+    rank = {name: rank for rank, name in enumerate(sorted(node.name for node in nodes))}
+    return _Whole(
+        levels,
+        list(number),
+        [vertex.level for vertex in vertices],
+        [-1 if vertex.parent is None else number[vertex.parent] for vertex in vertices],
+        [node.machine for node in nodes],
+        [rank[node.name] for node in nodes],
+    )
 
 
 def digest(data: bytes) -> str:

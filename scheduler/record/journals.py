@@ -1,5 +1,6 @@
 """A machine whose every event and decision is logged before it is acted on."""
 
+import functools
 import re
 import zlib
 from collections.abc import Callable, Iterator
@@ -45,8 +46,11 @@ class Journal:
     Notes
     -----
     The line is given to the operating system before `handle` returns, so it survives the end of the process but not
-    that of the machine. Fleets are files of their own, named by digest, written once and packed: 500 nodes take 8 MB, and
-    each node that comes or goes makes another fleet. Those that no log names any more go with the logs.
+    that of the machine. Fleets are files of their own, named by digest, written once and packed. Those that no log names
+    any more go with the logs.
+
+    500 nodes take 8 MB, and each node that comes or goes makes another fleet. So a fleet is written as its difference from
+    the one before, until the differences have as many machines as the fleet: no fleet takes more than twice as long to read.
     """
 
     machine: decision_machine.Machine
@@ -61,6 +65,8 @@ class Journal:
     _bytes: int = 0
     _own_bytes: int = 0
     _file: BinaryIO | None = field(default=None)
+    _latest: tuple[str, topologies.Topology] | None = field(default=None, init=False)
+    _changes: int = field(default=0, init=False)  # machines in the differences since the last whole fleet
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
         """Decide as the machine does, and write it down."""
@@ -126,8 +132,15 @@ class Journal:
 
     def _fleet(self, fleet: topologies.Topology) -> str:
         """Write a fleet down and return its name."""
-        data = fleet_files.dump(fleet)
+        if self._latest is not None and self._latest[1] is fleet:
+            return self._latest[0]
+        most = len(fleet.nodes) - self._changes - 1
+        if self._latest is not None and (difference := fleet_files.dump_difference(*self._latest, fleet, most)):
+            data, self._changes = difference[0], self._changes + max(1, difference[1])
+        else:
+            data, self._changes = fleet_files.dump(fleet), 0
         name = fleet_files.digest(data)
+        self._latest = name, fleet
         path = packed_path(self.folder, name)
         self.folder.mkdir(parents=True, exist_ok=True)
         if not path.exists():
@@ -175,13 +188,20 @@ def fleet_path(folder: Path, name: str) -> Path:
 
 
 def read_fleet(folder: Path, name: str) -> bytes:
-    """Return a fleet that a log names.
+    """Return a fleet that a log names, as `fleet_files.dump` writes it.
 
     Raises
     ------
     OSError
         It is not there, or not whole.
     """
+    try:
+        return fleet_files.whole(name, functools.partial(_read_file, folder))
+    except ValueError as error:
+        raise OSError(f"{packed_path(folder, name)} is damaged: {error}") from None
+
+
+def _read_file(folder: Path, name: str) -> bytes:
     path = packed_path(folder, name)
     if not path.exists():
         return fleet_path(folder, name).read_bytes()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.snapshot import snapshots
+from scheduler.snapshot import snapshots, topologies
 
 Ints = NDArray[np.int64]
 
@@ -77,6 +77,32 @@ def release_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant])
             raise snapshots.InvariantError(f"{len(plain)} grants are not all held")
         _apply(snapshot, sums, +1)
         _tag(snapshot, plain, -1)
+
+
+def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: NDArray[np.intp]) -> snapshots.Snapshot:
+    """Return the snapshot of another fleet.
+
+    Parameters
+    ----------
+    source : ndarray of intp, shape (N,)
+        For each of its nodes the row of an equal machine in `before`, whose occupancy it gets; -1 leaves it free and up.
+    """
+    after = snapshots.empty(fleet)
+    new = np.flatnonzero(source >= 0)
+    old, width = source[new], min(fleet.width, before.topology.width)
+    for name in ("free_mask", "cpu_free", "memory_free", "pods_free", "nic_mask", "up", "failed_gpus", "tags"):
+        getattr(after, name)[new] = getattr(before, name)[old]
+    after.gpu_free[new, :width] = before.gpu_free[old, :width]
+    after.slices_used[new, :width] = before.slices_used[old, :width]
+    for kind in after.accelerators_free.keys() & before.accelerators_free.keys():
+        after.accelerators_free[kind][new] = before.accelerators_free[kind][old]
+    for name, used in before.resources_used.items():
+        if used[old].any():
+            after.resources_used[name] = np.zeros(len(source), dtype=np.int64)
+            after.resources_used[name][new] = used[old]
+    after.free_in[:] = fleet.tree.sums(np.bitwise_count(after.free_mask).astype(np.int64))
+    after.version = before.version + 1
+    return after
 
 
 def _plain(grants: Sequence[snapshots.Grant]) -> bool:

@@ -1,5 +1,6 @@
 """Node shapes: the classes of identically wired machines, each with tables over the sets of its GPUs."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -119,12 +120,32 @@ def classify(machines: tuple[nodes.NodeTopology, ...]) -> tuple[tuple[NodeShape,
     shape : ndarray of int32, shape (N,)
         Index into `shapes` for every machine.
     """
-    rows: dict[tuple[object, ...], int] = {}
+    return reclassify(machines, (), [-1] * len(machines))
+
+
+def reclassify(
+    machines: tuple[nodes.NodeTopology, ...], before: Sequence[NodeShape], known: Sequence[int]
+) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
+    """Do as `classify`, and read the wiring only of new machines.
+
+    Parameters
+    ----------
+    before : sequence of NodeShape
+        Those of an earlier fleet. One whose first machine is still the first stays the same object, so its caches stay.
+    known : sequence of int
+        Index into `before` for every machine, -1 for a new one.
+    """
+    numbers = {wiring.identity(shape.machine): number for number, shape in enumerate(before)}
+    rows: dict[int, int] = {}
     shapes: list[NodeShape] = []
-    shape = np.empty(len(machines), dtype=np.int32)
-    for i, machine in enumerate(machines):
-        row = rows.setdefault(wiring.identity(machine), len(shapes))
-        if row == len(shapes):
-            shapes.append(NodeShape(machine, len(machine.gpus), subsets.subsets(wiring.wiring(machine))))
-        shape[i] = row
-    return tuple(shapes), shape
+    shape = []
+    for machine, had in zip(machines, known, strict=True):
+        number = had if had >= 0 else numbers.setdefault(wiring.identity(machine), len(numbers))
+        if number not in rows:
+            rows[number] = len(shapes)
+            if had >= 0 and before[had].machine is machine:
+                shapes.append(before[had])
+            else:
+                shapes.append(NodeShape(machine, len(machine.gpus), subsets.subsets(wiring.wiring(machine))))
+        shape.append(rows[number])
+    return tuple(shapes), np.array(shape, dtype=np.int32)

@@ -1,6 +1,7 @@
 """What stays fixed while the fleet does not change: tree, machine shapes, capacities."""
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -74,9 +75,45 @@ def compile_topology(source: fabrics.Fabric, generation: int = 0, tie: Sequence[
     tie : sequence of int, optional
         Permutation of the nodes that breaks ties last; by default the order of the nodes' names.
     """
-    compiled = trees.compile_tree(source)
-    machines = tuple(source.nodes())
-    table, shape = shapes.classify(machines)
+    return _compiled(trees.compile_tree(source), tuple(source.nodes()), None, generation, tie)
+
+
+def recompile(
+    before: Topology | None, tree: trees.CompiledTree, machines: Mapping[str, NodeTopology], generation: int
+) -> Topology:
+    """Compile the nodes of a tree. An earlier fleet saves the work on the machines that it has too, and changes no result."""
+    in_order = tuple([machines[tree.names[vertex]] for vertex in tree.vertex.tolist()])
+    return _compiled(tree, in_order, before, generation, None)
+
+
+def unchanged_rows(before: Topology, machines: Sequence[NodeTopology]) -> NDArray[np.intp]:
+    """Return the row of each machine in an earlier fleet; -1 for one that is new, or has changed.
+
+    Values count, not objects: the replay of a decision log reads each fleet from a file.
+    """
+    row, had = before.row, before.nodes
+    rows = [n if (n := row.get(m.name, -1)) < 0 or had[n] is m or had[n] == m else -1 for m in machines]
+    return np.array(rows, dtype=np.intp)
+
+
+def changed_nodes(before: Topology, after: Topology) -> set[str]:
+    """Return the nodes that came, went or changed."""
+    changed = np.flatnonzero(unchanged_rows(before, after.nodes) < 0).tolist()
+    return {after.nodes[row].name for row in changed} | (before.row.keys() - after.row.keys())
+
+
+def _compiled(
+    compiled: trees.CompiledTree,
+    machines: tuple[NodeTopology, ...],
+    before: Topology | None,
+    generation: int,
+    tie: Sequence[int] | None,
+) -> Topology:
+    if before is None:
+        table, shape = shapes.classify(machines)
+    else:
+        known = np.append(before.shape, -1)[unchanged_rows(before, machines)]
+        table, shape = shapes.reclassify(machines, before.shapes, known.tolist())
     gpus = np.array([len(m.gpus) for m in machines], dtype=np.int32)
     return Topology(
         tree=compiled,
@@ -104,7 +141,7 @@ def _column(values: list[int]) -> NDArray[np.int64]:
 
 def _name_order(machines: tuple[NodeTopology, ...]) -> NDArray[np.int32]:
     """Rank the nodes by name, which renumbering a fleet does not change."""
-    order = sorted(range(len(machines)), key=lambda i: machines[i].name)
+    order = sorted(range(len(machines)), key=[machine.name for machine in machines].__getitem__)
     rank = np.empty(len(machines), dtype=np.int32)
     rank[order] = np.arange(len(machines), dtype=np.int32)
     return rank
@@ -112,16 +149,18 @@ def _name_order(machines: tuple[NodeTopology, ...]) -> NDArray[np.int32]:
 
 def _count_accelerators(machines: tuple[NodeTopology, ...]) -> dict[str, NDArray[np.int64]]:
     """Count the other accelerators of every node by kind."""
-    kinds = sorted({a.kind for m in machines for a in m.accelerators})
-    return {kind: _column([sum(a.kind == kind for a in m.accelerators) for m in machines]) for kind in kinds}
+    lists = {id(m.accelerators): m.accelerators for m in machines}  # equal nodes share one, of up to a thousand slices
+    counts = {key: Counter(a.kind for a in own) for key, own in lists.items()}
+    kinds = sorted(set().union(*counts.values()))
+    return {kind: _column([counts[id(m.accelerators)].get(kind, 0) for m in machines]) for kind in kinds}
 
 
 def _resources(machines: tuple[NodeTopology, ...]) -> dict[str, NDArray[np.int64]]:
     """Return the amounts of every other resource that some node has."""
-    amounts: dict[str, NDArray[np.int64]] = {}
+    amounts: dict[str, list[int]] = {}
     for row, machine in enumerate(machines):
         for name, amount in machine.resources:
             if name not in amounts:
-                amounts[name] = np.full(len(machines), requests.unstated(name), dtype=np.int64)
+                amounts[name] = [requests.unstated(name)] * len(machines)
             amounts[name][row] = amount
-    return amounts
+    return {name: _column(column) for name, column in amounts.items()}

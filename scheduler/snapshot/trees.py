@@ -1,5 +1,7 @@
 """The fabric compiled to arrays, once per topology generation."""
 
+import operator
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
@@ -10,6 +12,9 @@ from numpy.typing import NDArray
 from scheduler.model import fabrics
 
 Ints = NDArray[np.int32]
+
+ROOT = "cluster"
+"""Name and level of the root, in a tree that is made of paths."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -90,17 +95,61 @@ def compile_tree(source: fabrics.Fabric) -> CompiledTree:
     order = [str(v) for v in nx.dfs_preorder_nodes(source.graph, source.root)]
     row = {name: i for i, name in enumerate(order)}
     level_row = {name: i for i, name in enumerate(source.levels)}
-    level = np.array([level_row[source.level(name)] for name in order], dtype=np.int32)
-    parent = np.full(len(order), -1, dtype=np.int32)
+    parent = [-1] * len(order)
     for above, below in source.graph.edges:
         parent[row[below]] = row[above]
-    size = np.ones(len(order), dtype=np.int32)
+    return _from_preorder(source.levels, order, [level_row[source.level(name)] for name in order], parent)
+
+
+def from_paths(paths: Mapping[str, tuple[str, ...]], levels: Sequence[str]) -> CompiledTree:
+    """Return the tree of `fabrics.from_paths`, for paths that do not contradict each other.
+
+    Building and validating the graph takes 30 times as long, too long for each node that comes or goes.
+
+    Raises
+    ------
+    FabricError
+        A path of the wrong length.
+    """
+    children: dict[str, list[str]] = {ROOT: []}
+    level_of = {ROOT: 0}
+    nodes_at: dict[tuple[str, ...], list[str]] = {}
+    for name, path in paths.items():
+        if path not in nodes_at:
+            if len(path) not in (0, len(levels)):
+                raise fabrics.FabricError(f"node {name}: path has {len(path)} domains, levels are {', '.join(levels)}")
+            above = ROOT
+            for level, domain in filter(operator.itemgetter(1), enumerate(path, 1)):
+                child = domain if above == ROOT else f"{above}/{domain}"
+                if child not in children:
+                    children[child], level_of[child] = [], level
+                    children[above].append(child)
+                above = child
+            nodes_at[path] = children[above]
+        nodes_at[path].append(name)
+    order, parent = [ROOT], [-1]
+
+    def visit(vertex: int) -> None:
+        for child in children[order[vertex]]:
+            order.append(child)
+            parent.append(vertex)
+            if child in children:
+                visit(len(order) - 1)
+
+    visit(0)
+    every = (ROOT, *levels, fabrics.NODE_LEVEL)
+    return _from_preorder(every, order, [level_of.get(name, len(every) - 1) for name in order], parent)
+
+
+def _from_preorder(levels: tuple[str, ...], order: list[str], level_of: list[int], above: list[int]) -> CompiledTree:
+    sizes = [1] * len(order)
     for i in range(len(order) - 1, 0, -1):
-        size[parent[i]] += size[i]
+        sizes[above[i]] += sizes[i]
+    level, parent, size = (np.array(column, dtype=np.int32) for column in (level_of, above, sizes))
     end = np.arange(len(order), dtype=np.int32) + size
-    vertex = np.flatnonzero(level == len(source.levels) - 1).astype(np.int32)
+    vertex = np.flatnonzero(level == len(levels) - 1).astype(np.int32)
     return CompiledTree(
-        levels=source.levels,
+        levels=levels,
         names=tuple(order),
         level=level,
         parent=parent,
@@ -108,7 +157,7 @@ def compile_tree(source: fabrics.Fabric) -> CompiledTree:
         first_node=np.searchsorted(vertex, np.arange(len(order))).astype(np.int32),
         last_node=np.searchsorted(vertex, end).astype(np.int32),
         vertex=vertex,
-        ancestor=_ancestors(len(source.levels), level, parent, vertex),
+        ancestor=_ancestors(len(levels), level, parent, vertex),
     )
 
 

@@ -39,7 +39,7 @@ def test_machines_of_one_shape_are_decoded_once_and_keep_their_identities() -> N
     ]
     live = told(*made)
     compiled = live.compile(MUSTER)
-    assert len(live._templates) == 1
+    assert len(live._decoder.templates) == 1
     assert [m.gpus for m in compiled.topology.nodes] == [m.gpus for m in made]
 
 

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.cluster import fleet, webhook_lookup
+from scheduler.cluster import webhook_lookup
+from scheduler.cluster.machines import own_taints
 from scheduler.common.apiserver import client, paths
 from scheduler.model import names
 from scheduler.web import admission
@@ -224,14 +225,18 @@ async def test_the_webhook_changes_only_those_pods_of_unmanaged_namespaces_that_
 
 @pytest.mark.parametrize(
     ("other", "taint"),
-    [("gpu.nvidia.com", fleet.CONTESTED), ("gpu.amd.com", fleet.CONTESTED), ("nvidia.com/gpu.shared", fleet.PLUGGED)],
+    [
+        ("gpu.nvidia.com", own_taints.CONTESTED),
+        ("gpu.amd.com", own_taints.CONTESTED),
+        ("nvidia.com/gpu.shared", own_taints.PLUGGED),
+    ],
 )
 async def test_muster_s_slices_of_a_node_that_another_serves_are_not_planned(home, other, taint):
     """A driver of an earlier release goes on publishing there."""
     [node] = (name for name in home.scheduler.loop.compiled.topology.row if not name.startswith("nv-"))
     slices = paths.of(paths.RESOURCE, "resourceslices")
     status = paths.of("v1", "nodes", "", node, "status")
-    if taint is fleet.PLUGGED:
+    if taint is own_taints.PLUGGED:
         await home.api.patch(status, {"status": {"allocatable": {other: "8"}}}, client.MERGE)
     else:
         spec = {"driver": other, "nodeName": node, "pool": {"name": node, "generation": 1, "resourceSliceCount": 1}}
@@ -239,7 +244,7 @@ async def test_muster_s_slices_of_a_node_that_another_serves_are_not_planned(hom
     await home.create(live.pod("waits", claim="one"))
     await home.until(lambda: event_counts(home, "waits"))
     assert {each for _, _, each in home.scheduler.loop.compiled.tainted} == {taint} and not await home.claims()
-    if taint is fleet.PLUGGED:
+    if taint is own_taints.PLUGGED:
         await home.api.patch(status, {"status": {"allocatable": {other: "0"}}}, client.MERGE)
     else:
         await home.api.delete(f"{slices}/other")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from dra_driver import offers
-from scheduler.cluster import fleet
+from scheduler.cluster.machines import own_taints
 from scheduler.explain import unavailable_gpus
 from scheduler.objects import resource_slices
 from tests.support import catalog_core
@@ -18,14 +18,14 @@ FOREIGN_MIG = resource_slices.DeviceTaint(value="", **offers.FOREIGN_MIG)
     ("taints", "expected"),
     [
         ([XID], (4, 0, 0)),
-        ([fleet.UNPUBLISHED], (4, 0, 0)),
-        ([fleet.PLUGGED], (0, 4, 0)),
-        ([fleet.CONTESTED], (0, 0, 4)),
-        ([fleet.PASSED, fleet.RENAMED], (0, 0, 0)),
+        ([own_taints.UNPUBLISHED], (4, 0, 0)),
+        ([own_taints.PLUGGED], (0, 4, 0)),
+        ([own_taints.CONTESTED], (0, 0, 4)),
+        ([own_taints.PASSED, own_taints.RENAMED], (0, 0, 0)),
         ([FOREIGN_MIG], (0, 0, 0)),
         ([FOREIGN_MIG, XID], (4, 0, 0)),
-        ([fleet.CONTESTED, fleet.PLUGGED], (0, 4, 0)),
-        ([XID, fleet.PLUGGED, fleet.CONTESTED], (4, 0, 0)),
+        ([own_taints.CONTESTED, own_taints.PLUGGED], (0, 4, 0)),
+        ([XID, own_taints.PLUGGED, own_taints.CONTESTED], (4, 0, 0)),
     ],
 )
 def test_a_gpu_counts_under_its_first_cause(taints, expected):

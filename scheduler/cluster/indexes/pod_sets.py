@@ -21,15 +21,15 @@ class PodSets:
     ----------
     waiting : set of key
         Pods without a node that may still get one.
-    of_daemons : set of key
-        Pods of DaemonSets.
+    of_daemons : dict of UID to set of key
+        The pods of each DaemonSet.
     _by_label : dict of label to dict of value to set of key
         Only for labels that a selector has asked for: many others have a value for each pod.
     """
 
     store: mirror.Mirror
     waiting: set[mirror.Key] = field(default_factory=set)
-    of_daemons: set[mirror.Key] = field(default_factory=set)
+    of_daemons: Sets = field(default_factory=dict)
     _by_namespace: Sets = field(default_factory=dict)
     _by_node: Sets = field(default_factory=dict)
     _by_label: dict[str, Sets] = field(default_factory=dict)
@@ -53,7 +53,7 @@ class PodSets:
             if not (pod.node or pod.gone):
                 (self.waiting.add if there else self.waiting.discard)(key)
             if pod.owner.kind == "DaemonSet":
-                (self.of_daemons.add if there else self.of_daemons.discard)(key)
+                enter(self.of_daemons, pod.owner.uid, key, there)
 
     def of(self, keys: Set[mirror.Key]) -> list[pods.Pod]:
         """Return some pods, by name."""

@@ -265,10 +265,11 @@ def family(fabric_tree: trees.CompiledTree) -> Family:
     alphabet[sorted(range(len(paths)), key=paths.__getitem__)] = np.arange(len(paths))
     node = np.full(len(paths), -1, dtype=np.int64)
     node[fabric_tree.vertex] = np.arange(len(fabric_tree.vertex))
-    rows = tuple(np.array(own, dtype=np.int64) for own in children)
-    return Family(
-        tuple(map(tuple, children)), rows, tuple(bool((node[own] >= 0).all()) for own in rows), alphabet, node
-    )
+    leaf = np.zeros(0, dtype=np.int64)
+    rows = tuple([np.array(own, dtype=np.int64) if own else leaf for own in children])
+    above_nodes = np.ones(len(paths), dtype=np.bool_)
+    above_nodes[fabric_tree.parent[1:][node[1:] < 0]] = False
+    return Family(tuple(map(tuple, children)), rows, tuple(above_nodes.tolist()), alphabet, node)
 
 
 def common(fabric_tree: trees.CompiledTree, first: int, last: int) -> int:

@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.cluster import foreign_devices, foreign_usage, pending_daemons, shared_claims, world
@@ -68,14 +68,15 @@ class UsageUpdates:
         before = self.core.compiled
         compiled = self.core.compiled = self.known.compile(self.policy, self.target)
         if compiled.scoring is not before.scoring:
-            for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology)):
+            changed = topologies.changed_nodes(before.topology, compiled.topology)
+            for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology, changed)):
                 self.core.decide(event, now)
-            self._expect_daemons(_opened(before.topology, compiled.topology), self._nodes, now)
+            self._expect_daemons(_opened(before.topology, compiled.topology, changed), self._nodes, now)
             self._note_nodes()
             self.core.decide(events.TopologyChanged(compiled.scoring), now)
             self.core.registry.fleet_changed()
-            self._recount(_changed(before.topology, compiled.topology))
-            self.verifier.recount()
+            self._recount(changed)
+            self.verifier.recount(changed)
         self.update_taints(now)
 
     def update_closed_nodes(self, now: float) -> None:
@@ -286,16 +287,18 @@ class UsageUpdates:
         for event in list(self.foreign.taints(tainted, self.known.live)):
             self.core.decide(event, now)
 
-    def _returned_in_use(self, before: topologies.Topology, after: topologies.Topology) -> list[nodes.NodeTopology]:
+    def _returned_in_use(
+        self, before: topologies.Topology, after: topologies.Topology, changed: set[str]
+    ) -> list[nodes.NodeTopology]:
         """Return the machines that publish devices only now, or again, which pods of no planned gang have.
 
         After a reboot these are in claims; beside a new driver the pods of a device plugin have them.
         """
         planned, returned, live = self.core.executor.members, [], self.known.live
-        changed = _changed(before, after) & after.row.keys()
-        there = (pod for pod in self.known.store["pods"].values() if pod.extended and pod.node in changed)
+        changed = {name for name in changed if name in after.row}
+        there = (pod for name in changed for pod in self.known.indexed.on_node(name) if pod.extended)
         plugged = {pod.node for pod in there if not pod.finished and foreign_usage.is_plugged(pod, live)}
-        for name in sorted(changed & (self.known.on_pool.keys() | plugged)):
+        for name in sorted(plugged | (self.known.on_pool.keys() & changed)):
             others = [claim for claim in self.known.on_pool.get(name, {}).values() if claim.uid not in planned]
             rows = [row for claim in others for row in claim.rows or () if row.pool == name]
             used = {row.device for row in rows}
@@ -306,21 +309,20 @@ class UsageUpdates:
                 returned.append(machine)
         return returned
 
-    def _recount(self, nodes: Container[str]) -> None:
+    def _recount(self, nodes: Collection[str]) -> None:
         """Look at the claims and the pods of device plugins on some nodes again: these may have other devices now."""
-        for claim in self.known.store["claims"].values():
-            if any(row.pool in nodes for row in claim.rows or ()):
+        for node in sorted(nodes):
+            for claim in self.known.on_pool.get(node, {}).values():
                 self.known.moved_claims.setdefault(claim.uid, claim)
-        self.known.recount(key for key, pod in self.known.store["pods"].items() if pod.extended and pod.node in nodes)
+        there = (pod for node in nodes for pod in self.known.indexed.on_node(node))
+        self.known.recount((pod.namespace, pod.name) for pod in there if pod.extended)
 
 
-def _opened(before: topologies.Topology, after: topologies.Topology) -> set[str]:
-    """Return the nodes that came, or have other labels or taints."""
-    had = {node.name: (node.labels, node.taints) for node in before.nodes}
-    return {node.name for node in after.nodes if had.get(node.name) != (node.labels, node.taints)}
+def _opened(before: topologies.Topology, after: topologies.Topology, changed: Iterable[str]) -> set[str]:
+    """Return those of the changed nodes that came, or have other labels or taints."""
 
+    def marks(fleet: topologies.Topology, name: str) -> object:
+        row = fleet.row.get(name)
+        return None if row is None else (fleet.nodes[row].labels, fleet.nodes[row].taints)
 
-def _changed(before: topologies.Topology, after: topologies.Topology) -> set[str]:
-    """Return the nodes that came, went or are not the same."""
-    had, has = ({node.name: node for node in topology.nodes} for topology in (before, after))
-    return {name for name in had.keys() | has.keys() if had.get(name) is not has.get(name)}
+    return {name for name in changed if name in after.row and marks(before, name) != marks(after, name)}

@@ -75,9 +75,9 @@ class Verifier:
             return
         self.known.devices_changed = False
         # Another driver's devices lack the taint unless an administrator has asked for it.
-        published = {part.node for part in self.known.store["slices"].values() if part.driver == DRIVER}
-        missing = sorted(self.known.live.unowned().items())
-        before, self.unowned = self.unowned, {node: own for node, own in missing if node in published}
+        live = self.known.live
+        missing = sorted(live.unowned().items())
+        before, self.unowned = self.unowned, {node: own for node, own in missing if live.publishes(node, DRIVER)}
         fresh = [node for node in self.unowned if node not in before]
         if fresh:
             log.warning(
@@ -92,9 +92,9 @@ class Verifier:
                 kubernetes_events.Subject("v1", "Node", "", node, node), kubernetes_events.Reason.DEVICE_NOT_OWNED, text
             )
 
-    def recount(self) -> None:
-        """Compare all claims again at the next call of `devices`: their machines may be known only now."""
-        self.known.moved_pools.update(self.known.on_pool)
+    def recount(self, nodes: Iterable[str] | None = None) -> None:
+        """Compare the claims on some nodes, or all, again at the next call of `devices`: their machines may be new."""
+        self.known.moved_pools.update(self.known.on_pool if nodes is None else self.known.on_pool.keys() & nodes)
 
     def _pool(self, pool: str) -> bool:
         """Compare the claims of one pool with each other, report new conflicts, and return whether anything changed."""

@@ -1,0 +1,79 @@
+"""Keeps the devices that a node publishes no more in their positions, as long as pods may run on them."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from scheduler.cluster.machines import own_taints
+from scheduler.model.devices import whole_name
+from scheduler.objects import resource_slices
+from scheduler.objects.node_devices import NodeDevices
+
+
+def with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -> NodeDevices:
+    """Return a node with the devices that it has lost, marked; one that has others than before is what it is now.
+
+    A lost device that is `in_use` stays in any case: its pod would else be counted on the GPU that moves up to its place.
+    """
+    had, has = _names(last), _names(current)
+    lost = had - has
+    if last.driver != current.driver or not lost:
+        return current
+    used = lost.intersection(map(whole_name, in_use))
+    if last.stand_ins or not has < had or not (used or _kinds(current) <= _kinds(last)):
+        return _with_stand_ins(last, current, used)
+    renewed = {gpu.name: gpu for gpu in current.topology.gpus}
+    gpus = tuple(
+        replace(renewed.get(gpu.name, gpu), index=gpu.index, device_name=gpu.device_name) for gpu in last.topology.gpus
+    )
+    ports = {nic.device_name: nic for nic in current.topology.nics}
+    nics = tuple(
+        replace(ports.get(nic.device_name, nic), index=nic.index, kept_name=nic.kept_name) for nic in last.topology.nics
+    )
+    try:
+        topology = replace(last.topology, gpus=gpus, nics=nics)
+    except ValueError:  # they can't be GPUs of one node
+        return _with_stand_ins(last, current, used)
+    return _marked(last, replace(current, topology=topology), lost)
+
+
+def _with_stand_ins(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
+    """Return a node as it is published, with some lost GPUs and NICs after its own; these have no links."""
+    if not lost:
+        return current
+    own = current.topology
+    gpus, nics, models = list(own.gpus), list(own.nics), {gpu.model.name: gpu.model for gpu in own.gpus}
+    for gpu in sorted((gpu for gpu in last.topology.gpus if gpu.name in lost), key=lambda gpu: gpu.name):
+        like = models.get(gpu.model.name, gpu.model)  # a node has one model of a name, but for the tables of MIG
+        model = replace(like, mig=gpu.model.mig, compute_slices=gpu.model.compute_slices)
+        gpus.append(replace(gpu, index=len(gpus), device_name=gpu.name, model=model, numa=-1))
+    for nic in sorted((nic for nic in last.topology.nics if nic.device_name in lost), key=lambda nic: nic.device_name):
+        nics.append(replace(nic, index=len(nics), kept_name=nic.device_name, numa=-1))
+    try:
+        topology = replace(own, gpus=tuple(gpus), nics=tuple(nics))
+    except ValueError:  # more than a node can have
+        return current
+    marked = _marked(last, replace(current, topology=topology), lost)
+    # Nodes with equal contents share their positions, so these must differ from those of a node with the devices in place.
+    return replace(marked, contents=(marked.contents[-1], *current.contents), stand_ins=True)
+
+
+def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
+    """Return a node with what was last published of some lost devices, and a taint on them."""
+    gone = [entry for content in last.contents for entry in content.entries() if whole_name(entry["name"]) in lost]
+    published = set(current.identities.values())
+    kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
+    taints = (*current.taints, *((name, own_taints.UNPUBLISHED) for name in sorted(lost)))
+    contents = (*current.contents, resource_slices.content_of(gone))
+    return replace(current, contents=contents, identities={**kept, **current.identities}, taints=taints)
+
+
+def _kinds(machine: NodeDevices) -> set[tuple[object, ...]]:
+    """Return what each GPU of a node is, where, and how it is divided; none of that changes when another one is lost."""
+    return {(gpu.name, gpu.model, gpu.pci_bus_id, gpu.mig_enabled, gpu.shareable) for gpu in machine.topology.gpus}
+
+
+def _names(machine: NodeDevices) -> set[str]:
+    """Return the names of the whole devices of a node."""
+    own = machine.topology
+    others = {nic.device_name for nic in own.nics} | {device.device_name for device in own.accelerators}
+    return others | {gpu.name for gpu in own.gpus}

@@ -1,0 +1,71 @@
+"""The slices, or parts of them, from which kube-scheduler allocates."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+from scheduler.cluster.machines import gpu_sources, node_facts
+from scheduler.model import claims
+from scheduler.objects import resource_slices, taint_rules, vendor_slices
+
+_Part = tuple[resource_slices.ResourceSlice, resource_slices.ResourceSlice]
+"""A slice as it is published, and without the devices that Muster plans."""
+
+
+@dataclass(slots=True, eq=False)
+class UnplannedSlices:
+    """Reads the slices of a node again only after `outdate`."""
+
+    facts: node_facts.NodeFacts
+    _outdated: set[str] = field(default_factory=set)
+    _left: dict[str, list[_Part]] = field(default_factory=dict)
+
+    def outdate(self, node: str) -> None:
+        """Take note that a node may have other slices, or another source of GPUs."""
+        self._outdated.add(node)
+
+    def current(self) -> Iterator[resource_slices.ResourceSlice]:
+        """Yield those of complete pools, by node, with the taints that rules put on them."""
+        for node in self._outdated:
+            self._left.pop(node, None)
+            if left := self._read(node):
+                self._left[node] = left
+        self._outdated.clear()
+        if not self._left:
+            return
+        every = (part for parts in self.facts.slices.values() for part in parts.values())
+        published = Counter((part.driver, part.pool, part.generation) for part in every)
+        for part, left_over in (each for node in sorted(self._left) for each in self._left[node]):
+            if published[part.driver, part.pool, part.generation] >= part.count:
+                yield _with_rules(left_over, list(self._rules(part)))
+
+    def _rules(self, part: resource_slices.ResourceSlice) -> Iterator[taint_rules.Rule]:
+        every = self.facts.rules.values()
+        return (rule for rule in every if rule.driver in ("", part.driver) and rule.pool in ("", part.pool))
+
+    def _read(self, node: str) -> list[_Part]:
+        """Return the slices of the newest generation of each pool that have devices which Muster does not plan."""
+        pools: dict[tuple[str, str], list[resource_slices.ResourceSlice]] = {}
+        for part in self.facts.slices_of(node):
+            if part.driver != claims.DRIVER or part.driver not in self.facts.drivers:
+                pools.setdefault((part.driver, part.pool), []).append(part)
+        newest = {pool: max(part.generation for part in parts) for pool, parts in pools.items()}
+        current = (part for pool, parts in pools.items() for part in parts if part.generation == newest[pool])
+        return [(part, left) for part in current if (left := self._unplanned(part))]
+
+    def _unplanned(self, part: resource_slices.ResourceSlice) -> resource_slices.ResourceSlice | None:
+        """Return a slice without the devices that Muster plans, None if it has no others."""
+        if part.driver not in self.facts.drivers:
+            return part
+        if gpu_sources.has_reader(part.driver):
+            return resource_slices.passthrough(part)
+        return vendor_slices.rest(part) if part.driver in gpu_sources.choose(self.facts, part.node).pools else part
+
+
+def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rule]) -> resource_slices.ResourceSlice:
+    """Return a slice with the taints that some rules put on its devices."""
+    if not rules:
+        return part
+    devices = [entry["name"] for entry in part.content.entries()]
+    added = ((name, rule.taint) for rule in rules for name in devices if rule.selects(part.driver, part.pool, name))
+    return replace(part, taints=(*part.taints, *((name, taint) for name, taint in added if taint)))
