@@ -60,6 +60,8 @@ def refusal(
         return "numba is not installed (extra 'sim')"
     if queue.quotas or queue.tenants or queue.preempt or queue.defragment or queue.reservation_s:
         return "it knows no quotas, preemption, moves and reservations"
+    if queue.limits.soft_limit_s or queue.limits.limit_s:
+        return "it knows no time limits"
     if queue.mode not in ("fifo", "skip") and scored.policy.spec.pods.rule == "random":
         return f"it draws no random nodes in the queue {queue.mode}"
     why = _quick_refusal(trace) if queue.mode == "quick" else ""

@@ -126,6 +126,8 @@ class Replay:
         What happens to nodes at known times, beside the faults that are drawn.
     withdrawn_s : mapping of job name to float
         When a job is deleted if it still waits. It counts as rejected then.
+    calendar : CalendarChanged, optional
+        The advance reservations.
 
     Notes
     -----
@@ -149,6 +151,7 @@ class Replay:
     speeds: Speeds = field(default=EQUAL, kw_only=True)
     incidents: Sequence[faults.Timed] = field(default=(), kw_only=True)
     withdrawn_s: Mapping[str, float] = field(default_factory=dict, kw_only=True)
+    calendar: events.CalendarChanged | None = field(default=None, kw_only=True)
     jobs: outcomes.Jobs = field(init=False)
     series: outcomes.Series = field(default_factory=outcomes.Series)
     machine: decision_machine.Machine = field(init=False)
@@ -187,6 +190,8 @@ class Replay:
         for time in self.aged_s:
             self._clock.add(time, clock.Rank.TICK, Aging())
         self._break_next(0.0)
+        if self.calendar is not None:
+            self._decide(self.calendar)
         if len(self.trace):
             self._interval_s = sample_interval(self.trace)
             self._next_sample_s = float(self.trace.submit_s[0])
@@ -279,8 +284,10 @@ class Replay:
         elif isinstance(item, Withdrawal):
             self._withdraw(item.job)
         elif isinstance(item, Wake):
-            self._wakes_s = math.inf
-            self._handle(events.Tick())
+            # Each start may bring a time limit forward, and a wake-up that was superseded must not schedule another.
+            if self._wakes_s <= time or self.machine.next_deadline() == math.inf:
+                self._wakes_s = math.inf
+                self._handle(events.Tick())
         elif isinstance(item, Aging):
             self._handle(events.QueueAged())
         else:
@@ -289,7 +296,7 @@ class Replay:
 
     def _alive(self) -> bool:
         """Return whether anything can still change for a job: one runs, or one waits for a repair that can help it."""
-        if len(self.machine.held):
+        if len(self.machine.held) or (self.machine.queue.waiting and self.machine.next_deadline() < math.inf):
             return True
         return self._repairs > 0 and any(map(self._may_start, self.machine.queue.waiting.values()))
 
@@ -425,7 +432,7 @@ class Replay:
             if self.queue.reservation_s and isinstance(effect, effects.Start):
                 self.machine.handle(events.Bound(effect.gang.name), now)
         # Moves are looked for again only when something happens, as it was before there was anything else to wake for.
-        due = self.machine.next_tick() if self.queue.least_bandwidth else math.inf
+        due = self.machine.next_tick() if self.queue.least_bandwidth else self.machine.next_deadline()
         if due < self._wakes_s:
             self._clock.add(max(due, now), clock.Rank.TICK, Wake())
             self._wakes_s = due
@@ -533,6 +540,11 @@ class Replay:
         self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._stretch[row])
         self.jobs.state[row] = outcomes.State.PENDING
         self._queued_s[row] = now
+        if eviction.reason is effects.Eviction.TIME_LIMIT:  # a live scheduler does not start such a job again either
+            self.jobs.state[row], self.jobs.end_s[row] = outcomes.State.FINISHED, now
+            self._done += 1
+            self._forget(row)
+            self.machine.handle(events.GangCancelled(eviction.gang.name), now)
 
     def _sample_what_lasts(self, until: float) -> None:
         """Add a row for the present, unless it has one: after a burst, a row of its first event would stand for hours."""

@@ -9,8 +9,8 @@ from types import FrameType
 
 import numpy as np
 
-from scheduler.gang import effects, holdings, queue_config
-from scheduler.messages import refusal_messages
+from scheduler.gang import effects, events, holdings, queue_config
+from scheduler.messages import calendar_states, refusal_messages
 from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
 from scheduler.placement.pricing import targets
@@ -47,6 +47,7 @@ class Scenario:
     seed: int = 0
     validate: bool = False
     speeds: Speeds = EQUAL
+    calendar: events.CalendarChanged | None = None
 
     def scored(self) -> scorings.Scoring:
         """Return the policy compiled for the fleet."""
@@ -68,6 +69,7 @@ class Scenario:
             validate=self.validate,
             decided=decided,
             speeds=self.speeds,
+            calendar=self.calendar,
         )
 
 
@@ -93,6 +95,8 @@ class Run:
         Whether reasons were kept: compiled code keeps none.
     holds : tuple of Holding
         Who held what at that moment; () from compiled code.
+    reservations : list of State
+        What the advance reservations had booked before the first job.
     """
 
     outcome: outcomes.Outcome
@@ -102,6 +106,7 @@ class Run:
     waited: dict[str, Waited] = field(default_factory=dict)
     reasoned: bool = True
     holds: tuple[holdings.Holding, ...] = ()
+    reservations: list[calendar_states.State] = field(default_factory=list)
 
 
 @dataclass(slots=True, eq=False)
@@ -131,6 +136,7 @@ def run(
 
     running = made.replay(log, note)
     busiest = Busiest(running.machine.snapshot.copy())
+    booked = calendar_states.every(running.machine, 0.0)
 
     def look() -> None:
         snapshot = running.machine.snapshot
@@ -142,7 +148,7 @@ def run(
 
     cut = pieces.drive(running, max(1, 2 * len(made.trace) // CHUNKS), progress, stopped, look)
     outcome = running.outcome(_partial(running, cut))
-    return Run(outcome, made.seed, busiest.snapshot, busiest.time_s, waited, holds=busiest.holds)
+    return Run(outcome, made.seed, busiest.snapshot, busiest.time_s, waited, holds=busiest.holds, reservations=booked)
 
 
 def _partial(running: pieces.InPieces, cut: bool) -> str:
@@ -152,6 +158,8 @@ def _partial(running: pieces.InPieces, cut: bool) -> str:
 
 def compiled_refusal(made: Scenario) -> str:
     """Return why compiled code can't replay a scenario, "" when it can."""
+    if made.calendar is not None:
+        return "it knows no reservations"
     return compiled.refusal(made.trace, made.scored(), made.queue, made.broken, made.runtime)
 
 

@@ -44,7 +44,7 @@ scheduler:
   # For EKS with the pod network of Calico or Cilium, which the API server can't reach. Needs a webhookPort such as 8443.
   hostNetwork: false
   # Options of `muster-scheduler run --help`, without the dashes in front:
-  #   settings: {preempt: execute, patience-s: 600}
+  #   settings: {preempt: execute, min-runtime: 10m, time-limit: 7d}
   settings: {}
   # Documents for the options --quotas, --fabric and --policy (docs/tuning.md); a change needs no restart.
   #   documents: {quotas: {apiVersion: muster.dev/v1alpha1, kind: Quotas, ...}}

@@ -51,6 +51,7 @@ spec:
                 priority: {type: integer, format: int32}
                 queuedAt: {type: string, format: date-time, description: Its place among gangs of its priority}
                 expectedSeconds: {type: number, minimum: 0, description: The run time by which it is due}
+                exceededLimitSeconds: {type: number, minimum: 0, description: The time limit at which it was stopped}
                 pool: {type: string, maxLength: 1024, description: Inference pool of which the gang is a replica}
                 roles:
                   type: array

@@ -155,3 +155,185 @@ spec:
                     lastTransitionTime:
                       type: string
                       format: date-time
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: reservations.muster.dev
+  labels:
+    app.kubernetes.io/part-of: muster
+spec:
+  group: muster.dev
+  scope: Cluster
+  names:
+    plural: reservations
+    singular: reservation
+    kind: Reservation
+    listKind: ReservationList
+    categories:
+    - muster
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Phase
+      type: string
+      jsonPath: .status.phase
+    - name: Start
+      type: string
+      jsonPath: .status.start
+    - name: End
+      type: string
+      jsonPath: .status.end
+    - name: Tenant
+      type: string
+      jsonPath: .status.tenant
+    - name: Nodes
+      type: integer
+      jsonPath: .status.nodeCount
+    - name: GPUs
+      type: integer
+      jsonPath: .status.gpus
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: Sets nodes aside for a time, for maintenance or for one tenant. Other gangs use them as long
+          as they are expected to end in time, and are evicted at the start.
+        properties:
+          spec:
+            description: Which nodes are reserved, when, and for whom.
+            type: object
+            required:
+            - start
+            properties:
+              start:
+                description: Such as 2027-01-05T08:00:00Z, or 2027-01-05 08:00 with timeZone.
+                type: string
+              end:
+                type: string
+                description: As start. Give end or duration.
+              duration:
+                type: string
+                description: Such as 90m, 8h or 5d.
+              timeZone:
+                type: string
+                description: For times without an offset, such as Europe/Berlin.
+              tenant:
+                type: string
+                minLength: 1
+                maxLength: 253
+                description: Only gangs of this tenant, and of those below it, use the nodes. Give tenant or maintenance.
+              maintenance:
+                description: No gang uses the nodes.
+                type: boolean
+              domains:
+                description: Nodes, racks or blocks by name; a node has to be in one.
+                type: array
+                items:
+                  type: string
+                  minLength: 1
+                  maxLength: 253
+              nodeSelector:
+                description: Labels that a node has to have.
+                type: object
+                additionalProperties:
+                  type: string
+              gpuModel:
+                type: string
+                minLength: 1
+                maxLength: 253
+                description: Only GPUs of this model count, such as H100.
+              gpus:
+                type: integer
+                minimum: 1
+                maximum: 10000000
+                description: Muster chooses whole nodes with so many GPUs. Without it, all nodes that match are
+                  reserved.
+              requiredLevel:
+                type: string
+                minLength: 1
+                maxLength: 253
+                description: 'With gpus: all nodes are in one domain of this level.'
+              drainBefore:
+                description: From so long before the start, gangs whose run time is unknown no longer start on the
+                  nodes; 4h by default.
+                type: string
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            type: object
+            description: Written by Muster's scheduler.
+            properties:
+              phase:
+                description: Refused, Scheduled, Active, Blocked (gangs may not be evicted) or Ended.
+                type: string
+              start:
+                description: In UTC.
+                type: string
+              end:
+                description: In UTC.
+                type: string
+              tenant:
+                description: Missing for maintenance.
+                type: string
+              nodes:
+                description: The booked nodes.
+                type: array
+                items:
+                  type: string
+              nodeCount:
+                type: integer
+              gpus:
+                description: Of the booked nodes that are in the cluster now.
+                type: integer
+              blockedBy:
+                description: Gangs on the nodes that may not be evicted, and why.
+                type: array
+                items:
+                  type: string
+              observedGeneration:
+                type: integer
+                format: int64
+                description: The generation that the conditions are about.
+              acceptedGeneration:
+                type: integer
+                format: int64
+                description: The generation that is in force.
+              accepted:
+                type: object
+                description: The spec that is in force. It stays in force while a later spec is refused.
+                x-kubernetes-preserve-unknown-fields: true
+              conditions:
+                type: array
+                description: Accepted says whether the present spec is in force, and if not, why.
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - type
+                items:
+                  type: object
+                  required:
+                  - type
+                  - status
+                  properties:
+                    type:
+                      type: string
+                    status:
+                      type: string
+                    reason:
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                      format: int64
+                    lastTransitionTime:
+                      type: string
+                      format: date-time

@@ -4,12 +4,13 @@ from typing import Any
 
 from scheduler.cluster import mirror
 from scheduler.documents import interfaces
-from scheduler.documents.kinds import fabric, quotas, scoring
+from scheduler.documents.kinds import fabric, quotas, reservations, scoring
 
 KINDS: tuple[interfaces.Kind[Any], ...] = (
     fabric.KIND,
     quotas.KIND,
     scoring.KIND,
+    reservations.KIND,
 )
 """In the order in which they are applied."""
 

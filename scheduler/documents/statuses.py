@@ -74,12 +74,15 @@ def status(loop: interfaces.Loop, evaluated: objects.Objects[Any], item: JsonDic
             fields |= {key: value for key, value in own.items() if value is not None}
     before = (item.get("status") or {}).get("conditions") or ()
     since = {(each["type"], each["status"]): each.get("lastTransitionTime") for each in before}
+    by_type = {each["type"]: each for each in (condition, *fields.get("conditions", ()))}  # a kind may refuse too
+    if problem:
+        by_type[definitions.ACCEPTED] = condition
     fields["conditions"] = [
         {
             **each,
             "observedGeneration": generation,
             "lastTransitionTime": since.get((each["type"], each["status"])) or timestamps.timestamp(),
         }
-        for each in (condition, *fields.get("conditions", ()))
+        for each in by_type.values()
     ]
     return fields

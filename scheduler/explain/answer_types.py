@@ -320,6 +320,29 @@ class Top(Value, frozen=True):
     left_out: list[LeftOut] = []
 
 
+class Reservation(Value, frozen=True):
+    """Nodes that are set aside from `start` to `end` (RFC 3339), for a tenant or, without one, for maintenance.
+
+    `phase` is Refused, Scheduled, Active, Blocked or Ended. `message` says why it is refused, and which gangs block it.
+    """
+
+    name: str
+    phase: str
+    start: str
+    end: str
+    tenant: str
+    nodes: list[str]
+    gpus: int
+    message: str
+
+
+class Calendar(Value, frozen=True):
+    """All advance reservations, by their start."""
+
+    by: Replica
+    reservations: list[Reservation]
+
+
 class Victim(Value, frozen=True):
     """A gang that would have to go, and what it holds."""
 

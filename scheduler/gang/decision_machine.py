@@ -46,7 +46,9 @@ VICTIMS = 32
 DOUBLINGS = 16
 """More lead beyond any bound, and after a thousand the number would be none that a float can have."""
 
-LIFTS_PROTECTION = events.Adopted | events.GangChanged | events.GangHangs | events.BudgetsChanged
+LIFTS_PROTECTION = (
+    events.Adopted | events.GangChanged | events.GangHangs | events.BudgetsChanged | events.TenantsChanged
+)
 """Events after which there may be a gang to evict from the nodes of an advance reservation."""
 
 
@@ -248,6 +250,8 @@ class Machine(machine_state.MachineState):
             case events.TenantsChanged(tenants):
                 self.config = replace(self.config, tenants=tenants)
                 self.count_tenants(self.scoring.topology)
+                for holding in list(self.held):
+                    self.held.retime(run_limits.timed(holding, self.limits(holding.gang), now))
                 return True
             case events.PastUseRestored(past):
                 self.ledger.shares.restore(past, now)

@@ -281,9 +281,10 @@ class ForeignPods:
             pod = self._by_holder[holder] = replace(pod, taken=replace(pod.taken, node=row))
         return pod.taken
 
-    def gpus_on(self, node: str) -> int:
-        """Return the mask of the GPUs that the holders on a node have."""
-        return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(self._by_node.get(node, ()))), 0)
+    def gpus_on(self, node: str, in_use: bool = False) -> int:
+        """Return the mask of the GPUs that the holders on a node have; with `in_use` without those that only a taint has."""
+        holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
+        return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
 
     def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
         return filter(None, map(self.taken, holders))

@@ -39,7 +39,7 @@ from scheduler.gang.constraints import (
 from scheduler.gang.reservations import followed_gangs, reserved_capacity, short_gangs
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.gang.tenants import accounts, cluster_models, tenant_trees
-from scheduler.model import causes, gangs, node_admission, reasons
+from scheduler.model import causes, gangs, node_admission, reasons, time_limits
 from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
@@ -328,7 +328,8 @@ class MachineState:
 
     def limits(self, gang: gangs.Gang) -> run_limits.Limits:
         """Return the time limits of a gang."""
-        return run_limits.of(gang, self.config.limits)
+        own = self.ledger.tree[gang.tenant].times if self.config.tenants else time_limits.NONE
+        return run_limits.of(gang, self.config.limits if own is time_limits.NONE else own.over(self.config.limits))
 
     def quota_against(self, entry: queues.Waiting) -> Reservation | None:
         """Return the reservation whose quota a waiting gang may not use up, although its tenant may have it."""

@@ -286,6 +286,15 @@ def top(limit: int, **values: Any) -> None:
 
 
 @group.command()
+@common
+def calendar(**values: Any) -> None:
+    """List the reservations for maintenance and for tenants, by their start."""
+    call = Call(values)
+    answer = call.ask("/explain/calendar", {})
+    call.write(answer, lambda paper: views.calendar(paper, answer))
+
+
+@group.command()
 @click.option(
     "-f",
     "--filename",

@@ -116,6 +116,26 @@ def topology(paper: tables.Paper, answer: Answer) -> None:
     _left_out(paper, answer)
 
 
+def calendar(paper: tables.Paper, answer: Answer) -> None:
+    """Write the reservations."""
+    rows = [
+        [
+            *(each[key] for key in ("name", "phase", "start", "end")),
+            each["tenant"] or "(maintenance)",
+            each["gpus"],
+            reasons.some(each["nodes"], 2),
+            each["message"],
+        ]
+        for each in answer["reservations"]
+    ]
+    if rows:
+        paper.table(["NAME", "PHASE", "START", "END", "TENANT", "GPUS", "NODES", "MESSAGE"], rows)
+    else:
+        paper.line(
+            "No nodes are reserved. `kubectl explain reservations.muster.dev.spec` describes how to reserve some."
+        )
+
+
 def top(paper: tables.Paper, answer: Answer) -> None:
     """Write the fleet at a glance."""
     use = answer["devices"]

@@ -70,6 +70,8 @@ class Context:
         Gangs that hold devices while other gangs of their PodGroup have none.
     paused_until : dict of gang key to float
         Gangs that stay out of the queue in favour of another PodGroup.
+    exceeded : dict of gang key to (str, float)
+        Jobs that were evicted at their time limit: the UID of the owner, and that limit.
     """
 
     known: world.World
@@ -91,6 +93,7 @@ class Context:
     conflicts: dict[str, float] = field(default_factory=dict)
     group_holders: dict[str, GroupOrder] = field(default_factory=dict)
     paused_until: dict[str, float] = field(default_factory=dict)
+    exceeded: dict[str, tuple[str, float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.known, wall_clock=self.wall_clock)

@@ -16,6 +16,7 @@ from scheduler.lifecycle.actions import (
     UnindexPlan,
 )
 from scheduler.lifecycle.context import Context
+from scheduler.lifecycle.holds import exceeded_limits
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import held_devices, node_demand, plan_members, refused_nodes, write_checks
@@ -199,6 +200,8 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     if ends_anyway or (only_replacements and not displaced):
         yield Requeue(gang)
     else:
+        if effect.reason is effects.Eviction.TIME_LIMIT:
+            exceeded_limits.note(ctx, gang, effect.gang)
         ctx.note_evicted(plan_members.evicted_with(ctx.known, gang.workload))
         yield EvictGang(gang, effect)
     yield Report(gang, Topic.EVICTED)

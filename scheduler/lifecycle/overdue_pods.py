@@ -26,7 +26,9 @@ kube-scheduler evicts nobody else for a pod while a victim of it ends on a node 
 (``PodEligibleToPreemptOthers``). Here it has an end, since a process that hangs in a GPU's driver stays until a reboot.
 """
 
-FOR_ROOM = frozenset(reason.value for reason in effects.CHOSEN)
+FOR_ROOM = frozenset(
+    reason.value for reason in (*effects.CHOSEN, effects.Eviction.SOFT_LIMIT, effects.Eviction.RESERVED)
+)
 
 ALIKE_S = 2 * VICTIM_S
 """Pods of one gang or owner that hang on two nodes which answer have the cause in common, such as a file server that is down.

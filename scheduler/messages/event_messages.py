@@ -60,6 +60,17 @@ def driverless(gang: TrackedGang, stuck: Sequence[Pod]) -> str:
     return f"{gang_messages.deleted(gang, stuck)}, to be made anew: {why}"
 
 
+def evicted_on_time(gang: TrackedGang, effect: effects.Evict, stopped: bool) -> str:
+    """Say which time limit or reservation evicts a gang, and what follows."""
+    why = f"Reservation {effect.detail} has started on its nodes"
+    if effect.reason is effects.Eviction.TIME_LIMIT:
+        why = f"it has reached its time limit of {effect.detail}"
+    then = gang_messages.NOT_REMADE if gang.bare else "recreated pods are queued again"
+    if stopped:
+        then = f"{gang.workload.identity.where} does not start again until it is recreated or has a longer limit"
+    return f"the pods are deleted: {why}; {then}"
+
+
 def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction) -> str:
     """Say that a gang gives up pods for another one."""
     some = reasons.first([pod.name for pod in spare], NAMED)

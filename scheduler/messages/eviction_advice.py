@@ -43,6 +43,10 @@ wording.define(
         "gangs stay for their cooldown: "
         + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
+    MinRuntime=lambda ends: (
+        "gangs stay for their minimum runtime: "
+        + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+    ),
     PodPriorityTooLow="kube-scheduler evicts other pods only by the priority of its own: "
     "write a priorityClassName on them too",
     Overtaken=lambda wait_s: (
@@ -181,16 +185,21 @@ def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the gangs that may be preempted for one when their cooldown ends, unless it would wait anyway."""
+    """Yield the gangs that may be preempted for one after their cooldown or minimum runtime, unless it would wait anyway."""
     machine = wait.machine
     if not (machine.config.preempt and gang.preempts and _lacks_capacity(wait, gang)):
         return
-    exempt = [each for each in machine.held if each.hangs]
+    exempt = [each for each in machine.held if each.hangs or each.protected]
     names = preemptible_gangs.names(machine, gang) if exempt else set()
     near = _on_its_nodes(machine, gang, (each for each in exempt if each.gang.name in names))
     ends = sorted((each.name, at) for each in near if (at := wait.cooldown_end(each.name)) > time.time())
-    if ends and _fits_without(machine, gang, names):
-        yield Cause.of("Cooldown", ends=tuple(ends))
+    young = (machine.held[each.name] for each in near if machine.held[each.name].protected)
+    until = sorted(
+        (each.gang.name, wait.epoch_s + each.started_at + machine.limits(each.gang).min_runtime_s) for each in young
+    )
+    if (ends or until) and _fits_without(machine, gang, names):
+        yield from [Cause.of("Cooldown", ends=tuple(ends))] if ends else ()
+        yield from [Cause.of("MinRuntime", ends=tuple(until))] if until else ()
 
 
 def _on_its_nodes(

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import wording
+from scheduler.model import names, time_limits
 from scheduler.model.causes import Cause
 from scheduler.model.reasons import counted
 
@@ -36,6 +37,12 @@ def _other_gangs(count: int, group: str) -> str:
     return f"room for {counted(count, 'more pod')} of {group}, which are of other gangs"
 
 
+def _exceeded(limit_s: float, where: str, tenant: str) -> str:
+    how = f"raise the limit of tenant {tenant}" if tenant else f"raise its annotation {names.TIME_LIMIT}"
+    stopped = f"{where} was evicted at its limit of {time_limits.duration(limit_s)} and does not start again"
+    return f"a longer time limit: {stopped}; {how}, or delete and recreate it"
+
+
 def _not_tried(by_kubelet: bool, until: Iterable[tuple[str, str]]) -> str:
     why = "the kubelet refused a pod" if by_kubelet else "a pod was not bound there"
     return f"not tried, since {why}: {', '.join(f'{node} until {time}' for node, time in until)}"
@@ -50,6 +57,7 @@ wording.define(
         f"{wording.describe(causes)}: it can't hold the gangs that make the minimum of {group} together"
     ),
     LargerQuota="a larger quota of tenant {tenant}",
+    TimeLimitExceeded=_exceeded,
     LargerFleet="a larger fleet",
     GroupLacksCapacity=_other_gangs,
     ReservedForGroup=lambda count, group: f"{_other_gangs(count, group)}; its own devices are kept",

@@ -33,6 +33,8 @@ class Wait:
         Returns by a gang's key when its cooldown ends, by the wall clock.
     overdue : callable
         Returns words for the pods that should have terminated on the nodes of a gang, or on all nodes for None.
+    epoch_s : float
+        Seconds since 1970 when the machine's time was 0.
     """
 
     known: world.World
@@ -50,6 +52,7 @@ class Wait:
     idle: Mapping[str, Sequence[snapshots.Grant]]
     cooldown_end: Callable[[str], float]
     overdue: Callable[[gangs.Gang | None], str]
+    epoch_s: float = 0.0
 
 
 Finder = Callable[[Wait], Iterable[Cause]]

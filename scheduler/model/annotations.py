@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from scheduler.common import bad_input
-from scheduler.model import gangs, names
+from scheduler.model import gangs, names, time_limits
 
 MAX_PODS = 100_000
 """Far above any gang; keeps a slip of the keyboard from being taken for a wish."""
@@ -42,6 +42,8 @@ READ = (
     names.SPREAD_LEVEL,
     names.SPREAD_MAX,
     names.EXPECTED_S,
+    names.TIME_LIMIT,
+    names.SOFT_TIME_LIMIT,
     names.PREEMPTIBLE,
     names.DECISION,
     names.CHECKPOINT,
@@ -120,6 +122,8 @@ class GangAnnotations:
     decision_id: str = ""
     alike: tuple[str, ...] = ()
     separate_gpus: bool = False
+    time_limit_s: float = 0.0
+    soft_limit_s: float = 0.0
 
 
 class Contradiction(ValueError):
@@ -166,6 +170,8 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
         decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
         alike=reader.attributes(),
         separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),
+        time_limit_s=reader.duration_s(names.TIME_LIMIT),
+        soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
     )
     reader.faults += _contradictions(wishes, annotations, where)
     if whole:
@@ -263,6 +269,14 @@ class _Reader:
             self._fault(names.EXPECTED_S, text, f"write seconds as a plain number from 0 to {MAX_S:.0f}")
             return 0.0
         return value
+
+    def duration_s(self, key: str) -> float:
+        text = self.annotations.get(key)
+        try:
+            return 0.0 if text is None else time_limits.duration_s(text)
+        except ValueError as remedy:
+            self._fault(key, (text or "")[:80], str(remedy))
+            return 0.0
 
     def attributes(self) -> tuple[str, ...]:
         """Return the attributes on which devices have to agree; the driver's name in front of one says nothing new."""

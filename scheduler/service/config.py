@@ -4,7 +4,17 @@ from typing import Annotated, Literal
 
 import pydantic
 
+from scheduler.model import time_limits
+
 Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
+
+
+def _duration(value: object) -> str:
+    time_limits.duration_s(str(value))
+    return str(value)
+
+
+Duration = Annotated[str, pydantic.BeforeValidator(_duration)]
 
 Way = Literal["never", "offer", "execute"]
 """How far Muster goes to make room for a gang."""
@@ -66,6 +76,17 @@ class Config(pydantic.BaseModel):
     )
     move_after_s: Annotated[float, pydantic.Field(ge=0, le=86_400)] = pydantic.Field(
         300.0, description="Seconds that a gang runs at least before it is moved."
+    )
+    min_runtime: Duration = pydantic.Field(
+        "0",
+        description="A gang that has run for less, such as 10m, is not preempted or moved. A Tenant may have its own.",
+    )
+    soft_time_limit: Duration = pydantic.Field(
+        "0",
+        description="A gang that has run for longer is preempted when another waits; 0 for never. A Tenant may have its own.",
+    )
+    time_limit: Duration = pydantic.Field(
+        "0", description="A gang that has run so long, such as 7d, is evicted; 0 for never. A Tenant may have its own."
     )
     patience_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = pydantic.Field(
         None,
@@ -137,6 +158,12 @@ class Config(pydantic.BaseModel):
         if self.patience_s is None:
             return 0.0 if self.queue == "quick" else PATIENCE_S
         return self.patience_s
+
+    @property
+    def limits(self) -> time_limits.TimeLimits:
+        """Return `QueueConfig.limits`."""
+        given = (self.min_runtime, self.soft_time_limit, self.time_limit)
+        return time_limits.TimeLimits(*(time_limits.duration_s(each) or None for each in given))
 
     @property
     def offers(self) -> tuple[Literal["preempt", "defragment"], ...]:

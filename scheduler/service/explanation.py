@@ -14,6 +14,7 @@ from scheduler.common.apiserver import priorities, readable_namespaces
 from scheduler.common.http import extender_messages, problems
 from scheduler.explain import (
     answer_types,
+    explain_calendar,
     explain_capacities,
     explain_fleet,
     explain_gangs,
@@ -144,6 +145,13 @@ class Explainer:
                 (explain_routes.Parameter("limit", "Most nodes to list.", int, 50, MANY),),
             ),
             explain_routes.Question(
+                "/explain/calendar",
+                "showCalendar",
+                "Reservations for maintenance and for tenants: when, which nodes, and what blocks them.",
+                answer_types.Calendar,
+                self._calendar,
+            ),
+            explain_routes.Question(
                 "/explain/whatif",
                 "whatIf",
                 "What would become of a manifest now; nothing is changed.",
@@ -251,6 +259,9 @@ class Explainer:
 
     async def _top(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         return explain_fleet.top(self._explainer(asked), asked.numbers["limit"])
+
+    async def _calendar(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        return explain_calendar.calendar(self._explainer(asked))
 
     async def _whatif(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         trial = await self._trial(asked)

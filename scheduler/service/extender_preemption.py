@@ -4,6 +4,7 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from scheduler.common.apiserver import timestamps
 from scheduler.gang.constraints import pool_replicas
 from scheduler.lifecycle import cooldowns
 from scheduler.objects import pods
@@ -40,7 +41,12 @@ class HoldersByPod(Mapping[str, answers.Holder]):
 
     def _gang(self, key: str) -> answers.Holder:
         held = self.loop.machine.held
-        if key not in held or not held[key].gang.preemptible or pool_replicas.is_warm(held[key], held):
+        if (
+            key not in held
+            or held[key].protected
+            or not held[key].gang.preemptible
+            or pool_replicas.is_warm(held[key], held)
+        ):
             raise KeyError(key)
         workload = self.loop.tracked[key].workload
         if cooldowns.ends_at(workload) > time.time():
@@ -55,6 +61,9 @@ class HoldersByPod(Mapping[str, answers.Holder]):
             alive = [entry.pod for entry in workload.members if not entry.pod.gone]
             if pod in alive:
                 if workload.gang is None or not workload.gang.preemptible or cooldowns.ends_at(workload) > time.time():
+                    raise KeyError(pod.uid)
+                starts = (timestamps.seconds(each.started) for each in alive if each.started)
+                if time.time() < min(starts, default=0.0) + self.loop.machine.limits(workload.gang).min_runtime_s:
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
                 return answers.Holder(tuple(entry.uid for entry in alive), grants)

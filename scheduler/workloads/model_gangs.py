@@ -108,6 +108,8 @@ def _described(
         preempts=_may_preempt(outline.item, members, objects),
         balances=_balances(members),
         expected_s=next(filter(None, (each.expected_s for each in everyone)), 0.0),
+        time_limit_s=next(filter(None, (each.time_limit_s for each in everyone)), 0.0),
+        soft_limit_s=next(filter(None, (each.soft_limit_s for each in everyone)), 0.0),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=templates.of(outline.identity),
         serves=operators.of(outline.identity).serves or {pod.owner.kind for pod in members} == {"ReplicaSet"},
@@ -147,6 +149,8 @@ def with_standing(
         preempts=_may_preempt(owner, with_devices, objects),
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
         resident=_is_resident(living),
+        time_limit_s=above.time_limit_s or gang.time_limit_s,
+        soft_limit_s=above.soft_limit_s or gang.soft_limit_s,
     )
 
 

@@ -26,6 +26,9 @@ VICTIMS = 64
 """Gangs of an offer that are named."""
 
 
+EXCEEDED = "exceededLimitSeconds"
+"""Field of the spec: the time limit at which the gang was evicted, while it does not start again."""
+
 NOT_STARTED = "NotStarted"
 """The reason of a gang that has its devices and nodes, and of which no pod can start."""
 
@@ -198,6 +201,16 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
             lasts_s = None if written is None else float(written)  # the API server makes 3 of 3.0, and a log must not
             queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners, lasts_s)
     return queued
+
+
+def read_exceeded(items: Iterable[Mapping[str, Any]]) -> dict[str, tuple[str, float]]:
+    """Return the gangs that were evicted at a time limit, each with the UID of its owner and that limit."""
+    return {
+        f"{item['metadata']['namespace']}/{item['metadata']['name']}": (owner["uid"], float(item["spec"][EXCEEDED]))
+        for item in items
+        if EXCEEDED in item["spec"]
+        for owner in item["metadata"].get("ownerReferences") or ()
+    }
 
 
 def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:

@@ -32,6 +32,8 @@ class PlacementWriter:
         What the records said of that when this leader began.
     forecast : set of gang key
         Those whose records had an expected start then.
+    exceeded : dict of gang key to (str, float)
+        As in the life cycle's context, which shares it.
     behind : set of gang key
         Those whose pods were released, and whose status could not be made to say so.
     """
@@ -43,6 +45,7 @@ class PlacementWriter:
     lasts_s: Callable[[str], float | None] = field(default=lambda _: None, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     forecast: set[str] = field(default_factory=set, init=False)
+    exceeded: dict[str, tuple[str, float]] = field(default_factory=dict, init=False)
     behind: set[str] = field(default_factory=set, init=False)
     _statuses: dict[str, bytes] = field(default_factory=dict, init=False)
 
@@ -194,9 +197,13 @@ class PlacementWriter:
 
     def _body(self, gang: observed_gangs.ObservedGang, planned: plans.Plan | None) -> JsonDict:
         key = gang.identity.key
-        return gang_placement.body(
+        body = gang_placement.body(
             gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
         )
+        owner, limit_s = self.exceeded.get(key, (None, 0.0))
+        if owner == gang.owner.uid:
+            body["spec"][gang_placement.EXCEEDED] = limit_s
+        return body
 
     async def _put(self, body: JsonDict) -> JsonDict:
         """Create or replace a record; what others have in its metadata stays."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import datetime
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,6 +12,7 @@ from typing import Any, get_args
 import click
 
 from scheduler.common import lazy_imports
+from scheduler.model import time_limits
 from scheduler.model.machine_models import catalog
 from scheduler.service import config
 from simulator.collectives import recordings
@@ -19,11 +21,12 @@ with lazy_imports.deferred():
     import numpy as np
 
     from scheduler import policies
-    from scheduler.common import document
-    from scheduler.gang import queue_config
+    from scheduler.common import bad_input, document
+    from scheduler.gang import events, queue_config
     from scheduler.model import fabrics, graph_exports
     from scheduler.placement import scoring_policies
     from scheduler.placement.pricing import targets
+    from scheduler.policies import reservation_documents
     from simulator import faults, scenario, settings
     from simulator.collectives import runtimes
     from simulator.commands import console
@@ -33,6 +36,9 @@ with lazy_imports.deferred():
     from simulator.trace import column_maps, content, jobs, pods, samples, summary, synthetic, traces, workloads
 
 YAML = (".yaml", ".yml")
+
+OPTIONAL = ("least_bandwidth", "patience", "min_runtime", "soft_time_limit", "time_limit", "trace_start")
+"""Options that a result records only if they are set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +65,11 @@ class Arguments:
     processors_per_gpu: int = 1
     columns: tuple[str, ...] = ()
     any_gpu_model: bool = False
+    min_runtime: float | None = None
+    soft_time_limit: float | None = None
+    time_limit: float | None = None
+    reservations: Path | None = None
+    trace_start: str = ""
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -83,6 +94,7 @@ def with_options(decorators: Sequence[Any], command: Callable[..., Any]) -> Call
 QUEUES = click.Choice(["fifo", "skip", "easy", "quick", "backfill"])
 PERCENT = click.IntRange(0, 100)
 SECONDS = click.FloatRange(0, 31_536_000)
+DURATION: dict[str, Any] = {"type": time_limits.duration_s, "metavar": "DURATION"}
 LIVE = config.Config.model_fields
 LIVE_QUEUES = click.Choice(get_args(LIVE["queue"].annotation))
 LIVE_QUEUE = (
@@ -146,6 +158,13 @@ OPTIONS = [
         "--preempt", is_flag=True, help="Higher priorities evict lower ones; tenants reclaim what others borrow."
     ),
     click.option("--quota", type=click.Path(path_type=Path), help="Quotas document."),
+    click.option("--min-runtime", **DURATION, help="A job that has run for less is not preempted."),
+    click.option(
+        "--soft-time-limit", **DURATION, help="A job that has run for longer is preempted when another waits."
+    ),
+    click.option("--time-limit", **DURATION, help="A job that has run so long is ended."),
+    click.option("--reservations", type=click.Path(path_type=Path), help="File of Reservation objects."),
+    click.option("--trace-start", default="", metavar="TIME", help="For --reservations: when the first job arrives."),
     click.option("--faults", type=click.Path(path_type=Path), help="Faults document: MTBF, repair, checkpoints."),
     click.option(
         "--runtime",
@@ -182,6 +201,7 @@ class Inputs:
     read: jobs.Trace | None
     wanted: jobs.Trace | None
     redrawn: bool = False
+    calendar: events.CalendarChanged | None = None
 
     def trace(self, seed: int) -> jobs.Trace:
         """Return the trace: the one that was read, or the one that a workload draws from this seed.
@@ -200,7 +220,16 @@ class Inputs:
         if self.given.target != "none":
             expected = scenario.target_of(trace if self.wanted is None else self.wanted)
         return scenario.Scenario(
-            trace, self.fleet, chosen, expected, self.queue, self.broken, self.runtime, seed, self.given.validate
+            trace,
+            self.fleet,
+            chosen,
+            expected,
+            self.queue,
+            self.broken,
+            self.runtime,
+            seed,
+            self.given.validate,
+            calendar=self.calendar,
         )
 
     def record(self, chosen: list[scoring_policies.ScoringPolicy], seeds: list[int]) -> provenance.Provenance:
@@ -211,7 +240,7 @@ class Inputs:
         inputs += [provenance.text_input("policy", p.metadata.name, p.model_dump_json(by_alias=True)) for p in chosen]
         inputs += [
             provenance.file_input(role, path)
-            for role, path in (("quota", given.quota), ("faults", given.faults))
+            for role, path in (("quota", given.quota), ("faults", given.faults), ("reservations", given.reservations))
             if path is not None
         ]
         options = {
@@ -223,7 +252,7 @@ class Inputs:
             "target": given.target,
             "load": given.load,
         }
-        options |= {name: getattr(given, name) for name in ("least_bandwidth", "patience") if getattr(given, name)}
+        options |= {name: getattr(given, name) for name in OPTIONAL if getattr(given, name)}
         return provenance.record(inputs, options, seeds)
 
 
@@ -272,13 +301,29 @@ def read(given: Arguments) -> Inputs:
             given.preempt,
             patience_s=given.patience,
             least_bandwidth=given.least_bandwidth,
+            limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
         ),
         broken=settings.broken(given.faults) if given.faults else faults.Faults(),
         runtime=runtimes.by_name(given.runtime, given.recorded_on),
         drawn=drawn,
         read=None if made is None else _cut(made, given),
         wanted=None if given.target in ("trace", "none") else traces.read(Path(given.target)),
+        calendar=_calendar(given, given.reservations, made) if given.reservations else None,
     )
+
+
+def _calendar(given: Arguments, path: Path, trace: jobs.Trace | None) -> events.CalendarChanged:
+    """Return the reservations of a file, with the date at which virtual time begins."""
+    wanted = reservation_documents.read(path, bad_input.BadInput)
+    first_s = float(trace.submit_s[0]) if trace is not None and len(trace) else 0.0
+    if not given.trace_start:
+        if trace is None or trace.began_s + first_s <= demands.DATED_S:
+            console.refuse("--reservations: the trace has no dates; add --trace-start, such as 2027-01-04T00:00:00Z")
+        return events.CalendarChanged(wanted, trace.began_s)
+    try:
+        return events.CalendarChanged(wanted, reservation_documents.seconds(given.trace_start, datetime.UTC) - first_s)
+    except ValueError as problem:
+        console.refuse(f"--trace-start {given.trace_start}: {problem}; write it as 2027-01-04T00:00:00Z")
 
 
 def missing_gpus(trace: jobs.Trace, fleet: fabrics.Fabric) -> Iterator[str]:

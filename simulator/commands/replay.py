@@ -16,6 +16,8 @@ from simulator.commands import console, inputs
 with lazy_imports.deferred():
     import rich.progress
 
+    from scheduler.messages import calendar_states
+    from scheduler.model import reasons
     from simulator import pieces, scenario, whole_files
     from simulator.commands import audit, slow_paths
     from simulator.report import provenance, results, sheet, story, units
@@ -70,6 +72,7 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
             inner.enter_context(slow_paths.announcing_compilation())
             step = inner.enter_context(progress(name))
             run = scenario.run_compiled(made, step, stopped) if fast else scenario.run(made, log, step, stopped)
+        console.note([_booking(each) for each in run.reservations])
         if folder:
             write(folder, run, record)
     if as_json:
@@ -78,6 +81,13 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
         click.echo(run_sheets.answer(run))
         console.show([*summary(run), record.sheet(16)])
     finish(run.outcome.partial, out)
+
+
+def _booking(state: calendar_states.State) -> str:
+    if not state.nodes:
+        return f"Reservation {state.name} is refused: {state.refusal or 'it ends before the trace begins'}"
+    nodes = reasons.counted(len(state.nodes), "node")
+    return f"Reservation {state.name} has {nodes} from {state.start} until {state.end}"
 
 
 def is_compiled(made: scenario.Scenario, backend: str) -> bool:

@@ -125,6 +125,7 @@ class Overview(Value, frozen=True):
     decisions: list[Decision]
     ended: list[EndedGang]
     left_out: list[answer_types.LeftOut]
+    reservations: list[answer_types.Reservation] = msgspec.field(default_factory=list)
 
 
 class NodeDevice(Value, frozen=True):

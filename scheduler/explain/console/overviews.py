@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.explain import explain_fleet, explain_gangs, history, recorded_gangs
+from scheduler.explain import explain_calendar, explain_fleet, explain_gangs, history, recorded_gangs
 from scheduler.explain.console import console_types
 from scheduler.model import gangs
 from scheduler.workloads import observed_gangs
@@ -46,6 +46,7 @@ def overview(
         decisions=_decisions(explainer, most),
         ended=_ended(explainer, recorded)[:most],
         left_out=top.left_out,
+        reservations=explain_calendar.calendar(explainer).reservations,
     )
 
 

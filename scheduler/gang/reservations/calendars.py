@@ -4,8 +4,9 @@ A booking is a `Reservation` with `Purpose.CALENDAR`. It excludes gangs from the
 only needed for gangs that were there before, or run longer than expected.
 """
 
+import copy
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.gang import effects, holdings, machine_state
@@ -37,9 +38,10 @@ def review(state: machine_state.MachineState) -> None:
     state.queue.regroup(state.queue.by_tenant, bool(state.reservations.of(Purpose.CALENDAR)))
 
 
-def try_out(state: machine_state.MachineState, wanted: AdvanceReservation) -> Entry:
+def try_out(state: machine_state.MachineState, wanted: AdvanceReservation, epoch_s: float) -> Entry:
     """Return what would become of a new or edited reservation now; changes nothing."""
-    others = dict(state.calendar.entries)
+    state, others = copy.copy(state), dict(state.calendar.entries)
+    state.calendar = replace(state.calendar, epoch_s=epoch_s)
     before = others.pop(wanted.name, None)
     return _booked(state, Entry(wanted, before.booking if before else None), list(others.values()))
 
@@ -71,11 +73,15 @@ def _busy(state: machine_state.MachineState, wanted: AdvanceReservation) -> dict
     """Return `Circumstances.busy`."""
     start, busy = wanted.start - state.calendar.epoch_s, dict[int, int]()
     for holding in state.held:
-        ends_at = holding.started_at + min(state.known_run_s(holding.gang), state.limits(holding.gang).limit_s)
-        if wanted.tenant not in state.lineage(holding.gang.tenant) and not state.now < ends_at <= start:
+        if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
             for row in holding.placement.nodes:
                 busy[row] = max(busy.get(row, 0), 1 if holding.gang.preemptible else 2)
     return busy
+
+
+def _ends_by(state: machine_state.MachineState, holding: holdings.Holding, time: float, now: float) -> bool:
+    ends = (state.known_run_s(holding.gang), state.limits(holding.gang).limit_s)
+    return any(now < holding.started_at + run_s <= time for run_s in ends)
 
 
 def _reservation(state: machine_state.MachineState, entry: Entry, booking: Booking) -> Reservation:
@@ -103,6 +109,20 @@ def protection(state: machine_state.MachineState, holding: holdings.Holding) -> 
     if holding.protected:
         return "MinRuntime"
     return "CooldownOrTerminating" if holding.hangs else ""
+
+
+def staying(state: machine_state.MachineState, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
+    """Yield the gangs that block a reservation, or will at its start, each with its `protection`."""
+    for holding in intruders(state, reserved):
+        why = protection(state, holding)
+        lasts = why in ("NotPreemptible", "DisruptionBudget") and not _ends_by(state, holding, reserved.needed_at, now)
+        if why and (lasts or reserved.needed_at <= now):
+            yield holding.gang.name, why
+
+
+def used_by_others(state: machine_state.MachineState, nodes: Iterable[str]) -> list[str]:
+    """Return those of some nodes whose GPUs are used by pods that terminate, or are of no gang."""
+    return [node for node in nodes if state.foreign.gpus_on(node, in_use=True)]
 
 
 def enforce(state: machine_state.MachineState, now: float) -> bool:

@@ -3,6 +3,8 @@
 import math
 from dataclasses import dataclass
 
+from scheduler.model import time_limits
+
 ANY = ""
 """In the place of a GPU model: GPUs of all models together."""
 
@@ -56,3 +58,4 @@ class Tenant:
     half_life_s: float | None = None
     gpu_weights: tuple[tuple[str, float], ...] = ()
     namespaces: tuple[str, ...] = ()
+    times: time_limits.TimeLimits = time_limits.NONE

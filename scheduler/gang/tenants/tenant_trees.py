@@ -10,7 +10,7 @@ from typing import NamedTuple
 from scheduler.gang import queue_config
 from scheduler.gang.tenants import cluster_models, specs
 from scheduler.gang.tenants.specs import ANY
-from scheduler.model import devices
+from scheduler.model import devices, time_limits
 from scheduler.model.causes import Cause
 
 WHOLE = devices.WHOLE_GPU_MILLI
@@ -64,6 +64,7 @@ class Node:
     gpu_weights: Mapping[str, float] = field(default_factory=dict)
     is_object: bool = False
     has_children: bool = False
+    times: time_limits.TimeLimits = time_limits.NONE
 
     def limit(self, model: str = ANY) -> Limit:
         """Return its limit for a model."""
@@ -211,7 +212,17 @@ class _Builder:
             stated = frozenset({ANY, *limits})
         half_life_s = above.half_life_s if tenant.half_life_s is None else tenant.half_life_s
         weights = {**above.gpu_weights, **own} if own else above.gpu_weights
-        return Node(path, limits, stated, tenant.weight, half_life_s, weights, True, tenant.name in self.children)
+        return Node(
+            path,
+            limits,
+            stated,
+            tenant.weight,
+            half_life_s,
+            weights,
+            True,
+            tenant.name in self.children,
+            tenant.times.over(above.times),
+        )
 
     def _limits(self, tenant: specs.Tenant) -> Iterator[tuple[str, Limit]]:
         for quota in tenant.quotas:

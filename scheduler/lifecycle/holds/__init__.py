@@ -8,7 +8,14 @@ from collections.abc import Callable
 from scheduler.cluster import foreign_devices
 from scheduler.lifecycle.actions import Step, WakeAt
 from scheduler.lifecycle.context import Context
-from scheduler.lifecycle.holds import group_minimum, self_affinity, stale_gangs, unknown_schedulers, unplaced_members
+from scheduler.lifecycle.holds import (
+    exceeded_limits,
+    group_minimum,
+    self_affinity,
+    stale_gangs,
+    unknown_schedulers,
+    unplaced_members,
+)
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.workloads import holds, operators
 from scheduler.workloads.holds import Verdict
@@ -41,6 +48,7 @@ def _of_operator(hold: holds.Hold) -> Hold:
 
 
 HOLDS: tuple[Hold, ...] = (
+    _before_start(exceeded_limits.hold_until_limit_is_raised),
     *(_of_operator(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
     _before_start(hold_until_devices_are_distinct),

@@ -133,4 +133,5 @@ def _state(core: decision_machine.Machine) -> int:
     """Return a number that changes with what is free or kept, with who is first, and with who may leave."""
     starving = core.reservations.starving
     kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
-    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, _first(core)))
+    timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_limit)
+    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, timed, _first(core)))

@@ -320,7 +320,8 @@ class ControlLoop:
         )
         self._closed = unschedulable_nodes.UnschedulableNodes(self.core)
         core = self.core
-        core.leads, core.foreign = self.leads, self.foreign
+        core.leads, core.foreign, core.exceeded = self.leads, self.foreign, records.exceeded
+        core.epoch_s = core.wall_clock() - self.clock()
         core.signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
         core.patience = patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s)
         self.known.listeners += (core.budgets.take, core.priorities.take, core.signs.take)

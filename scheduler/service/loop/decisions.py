@@ -56,6 +56,8 @@ class Decisions(context.Context):
         What Kueue gets as answer at the end of the turn, for gangs without capacity.
     idle : dict of gang key to tuple of Grant
         What gangs hold for pods that they lack, as of `update_idle`.
+    epoch_s : float
+        Seconds since 1970 when the loop's clock was 0.
     count_foreign_usage : callable
         Carries out `CountForeignUsage`; set by the `UsageUpdates` of this term.
     """
@@ -74,6 +76,7 @@ class Decisions(context.Context):
         signs = scheduler_signs.SchedulerSigns(time.monotonic, waits.bind_s)
         super().__init__(known, view, executor, registry, machine, compiled, timestamps.now, signs, waits)
         self.executor, self.journal = executor, journal
+        self.epoch_s = 0.0
         self.answers: dict[str, reservation_answer.Answer] = {}
         self.idle: dict[str, tuple[snapshots.Grant, ...]] = {}
         self.budgets = budget_updates.BudgetUpdates(self)
@@ -176,6 +179,7 @@ class Decisions(context.Context):
             reserved_until={key: at for key, at in self.executor.kept_until.items() if self.keeps_for_kueue(key)},
             idle=self.idle,
             cooldown_end=self._cooldown_end,
+            epoch_s=self.epoch_s,
             overdue=lambda asked: overdue_messages.in_the_way(self.overdue, asked, self.compiled.topology),
         )
 

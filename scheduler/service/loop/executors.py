@@ -402,6 +402,12 @@ class Executor(gang_reports.GangReports):
         moved = reason is effects.Eviction.MOVED
         self._later(f"evict {gang.key}", self.evictor.evict(members, reason.value, politely=moved, is_spared=is_spared))
 
+    def evict_on_time(self, gang: tracked_gangs.TrackedGang, effect: effects.Evict, stopped: bool) -> None:
+        """Have the pods of a gang deleted for a time limit or a reservation; `stopped` if it does not start again."""
+        self._record(gang, kubernetes_events.Reason.GANG_EVICTED, event_messages.evicted_on_time(gang, effect, stopped))
+        members = plan_members.evicted_with(self.known, gang.workload)
+        self._later(f"evict {gang.key}", self.evictor.evict(members, effect.reason.value))
+
     def go_on_evicting(self, workload: observed_gangs.ObservedGang) -> None:
         """Have what is left of an evicted gang deleted; a pod that was recreated, and has our gate yet, stays.
 

@@ -177,6 +177,8 @@ def _evict_gang(core: Decisions, gang: TrackedGang, effect: effects.Evict) -> No
     """Delete the pods of a gang. Only a victim of another gang is spared when its nodes are no longer needed."""
     if effect.reason is effects.Eviction.NOT_BOUND:
         core.executor.give_up(gang, [pod for pod in gang.pods if not pod.gone], effect.detail)
+    elif effect.reason in (effects.Eviction.TIME_LIMIT, effects.Eviction.RESERVED):
+        core.executor.evict_on_time(gang, effect, stopped=gang.key in core.exceeded)
     elif effect.requested or effect.reason.value not in evictors.FOR_OTHERS:
         core.executor.evict(gang, effect.reason, effect.lost_gpu_s, effect.spared)
     else:

@@ -206,6 +206,7 @@ class Term:
                 patience_s=self.config.patience,
                 least_bandwidth=self.config.least_bandwidth,
                 reservation_s=self.config.reservation_s,
+                limits=self.config.limits,
             ),
         )
 

@@ -1,6 +1,6 @@
 // The lists beside the map: who waits, who has how much, what was decided, what has ended.
 
-import { address, age, count, element, facts, gangLink, state, table, when } from "./elements.js";
+import { address, age, count, element, facts, gangLink, nodeLink, state, table, when } from "./elements.js";
 
 const gangAddress = (gang) => address("gang", gang.namespace, gang.kind, gang.name);
 
@@ -73,6 +73,21 @@ function ended(news) {
   );
 }
 
+const NAMED_NODES = 8;
+
+function calendar(news) {
+  const local = (time) => element("time", { datetime: time, title: time }, new Date(time).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" }));
+  return entries(
+    news.reservations.map((each) => [
+      element("div", { class: "row" }, element("strong", {}, each.name), state(each.phase), element("span", { class: "quiet" }, each.tenant ? `for tenant ${each.tenant}` : "for maintenance")),
+      element("div", {}, local(each.start), " to ", local(each.end)),
+      each.message && element("div", {}, each.message),
+      each.nodes.length ? element("div", { class: "quiet" }, `${count(each.gpus, "GPU")} on ${count(each.nodes.length, "node")}:`, each.nodes.slice(0, NAMED_NODES).map((node) => [" ", nodeLink(node)]), each.nodes.length > NAMED_NODES ? " …" : "") : null,
+    ]),
+    "No nodes are reserved.",
+  );
+}
+
 function fleet(news) {
   const fragments = news.fragmentation.map((part) => [`${part.size}`, `${part.unusable}`, `${Math.round(part.share * 100)} %`]);
   return [
@@ -99,6 +114,7 @@ export const LISTS = {
   tenants: { title: "Tenants", write: tenants, size: (news) => news.tenants.length },
   decisions: { title: "Decisions", write: decisions },
   ended: { title: "Finished", write: ended, size: (news) => news.ended.length },
+  calendar: { title: "Calendar", write: calendar, size: (news) => news.reservations.length },
   fleet: { title: "Use", write: fleet },
 };
 

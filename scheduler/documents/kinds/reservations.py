@@ -1,0 +1,111 @@
+"""``Reservation``: the calendar. The status has the booked nodes, and the next leader reads them from there."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import pydantic
+
+from scheduler.common import document
+from scheduler.common.apiserver import timestamps
+from scheduler.documents import definitions, interfaces
+from scheduler.gang import events
+from scheduler.gang.reservations import calendars
+from scheduler.messages import calendar_messages, calendar_states
+from scheduler.model import node_admission, reasons
+from scheduler.model.advance_reservations import AdvanceReservation, Booking
+from scheduler.policies import reservation_documents
+
+NAMED = 64
+"""Gangs that a status names."""
+
+
+class Status(pydantic.BaseModel):
+    """What the reservation has booked."""
+
+    model_config = document.STRICT
+
+    phase: str = pydantic.Field(description="Refused, Scheduled, Active, Blocked (gangs may not be evicted) or Ended.")
+    start: str = pydantic.Field(description="In UTC.")
+    end: str = pydantic.Field(description="In UTC.")
+    tenant: str = pydantic.Field("", description="Missing for maintenance.")
+    nodes: list[str] = pydantic.Field([], description="The booked nodes.")
+    node_count: int = 0
+    gpus: int = pydantic.Field(0, description="Of the booked nodes that are in the cluster now.")
+    blocked_by: list[str] = pydantic.Field([], description="Gangs on the nodes that may not be evicted, and why.")
+
+
+RESOURCE = interfaces.Resource(
+    "reservations",
+    reservation_documents.Spec,
+    "Sets nodes aside for a time, for maintenance or for one tenant. Other gangs use them as long as they are expected "
+    "to end in time, and are evicted at the start.",
+    Status,
+    (
+        interfaces.Column("Phase", "string", ".status.phase"),
+        interfaces.Column("Start", "string", ".status.start"),
+        interfaces.Column("End", "string", ".status.end"),
+        interfaces.Column("Tenant", "string", ".status.tenant"),
+        interfaces.Column("Nodes", "integer", ".status.nodeCount"),
+        interfaces.Column("GPUs", "integer", ".status.gpus"),
+    ),
+)
+
+
+def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
+    """Give the machine all reservations."""
+    wanted = list(in_force.objects(KIND).values())
+    if wanted != [replace(each.wanted, recorded=None) for each in loop.machine.calendar.entries.values()]:
+        for each in wanted:
+            loop.known.look_for(node_admission.Admission(each.selector))
+        recorded = tuple(replace(each, recorded=_recorded(loop, each.name)) for each in wanted)
+        loop.reconfigure(events.CalendarChanged(recorded, timestamps.now() - loop.clock()), now)
+
+
+def _recorded(loop: interfaces.Loop, name: str) -> Booking | None:
+    written = (loop.known.store[RESOURCE.name].get(("", name)) or {}).get("status") or {}
+    try:
+        start, end = timestamps.seconds(written["start"]), timestamps.seconds(written["end"])
+        return Booking(start, end, written.get("tenant", ""), tuple(written["nodes"]))
+    except (KeyError, ValueError):
+        return None
+
+
+def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequence[str]:
+    """Warn of a reservation that would be refused now. It is stored all the same: the conflict may be deleted next."""
+    if wanted.end <= timestamps.now():
+        return [f"it has ended already, at {calendar_messages.moment(wanted.end)}"]
+    if loop.known.look_for(node_admission.Admission(wanted.selector)) or loop.known.fleet_changed:
+        return []  # the machine does not have the labels yet
+    entry = calendars.try_out(loop.machine, wanted, timestamps.now() - loop.clock())
+    return [f"refused: {calendar_states.of(loop.machine, entry, loop.clock()).refusal}"] if entry.refusal else []
+
+
+def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Mapping[str, Any]:
+    """Return the booking, whether the cluster has what the spec asks for, and whether the nodes are free."""
+    state = calendar_states.of(loop.machine, loop.machine.calendar.entries[name], loop.clock())
+    reason, words = str(state.phase), state.message
+    if state.phase == "Active" and not state.tenant and (used := calendars.used_by_others(loop.machine, state.nodes)):
+        reason = "PodsRemain"
+        words = f"terminating pods, or pods of no gang, use GPUs of {reasons.some(used, calendar_messages.NAMED)}"
+    conditions = [{"type": "Ready", "status": str(reason == "Active"), "reason": reason, "message": words}]
+    if state.refusal:
+        conditions.append(
+            {"type": definitions.ACCEPTED, "status": "False", "reason": state.reason, "message": state.refusal}
+        )
+    return {
+        "phase": state.phase,
+        "start": state.start,
+        "end": state.end,
+        "tenant": state.tenant or None,
+        "nodes": list(state.nodes) or None,
+        "nodeCount": len(state.nodes),
+        "gpus": state.gpus,
+        "blockedBy": list(state.blocked_by[:NAMED]) or None,
+        "conditions": conditions,
+    }
+
+
+KIND: interfaces.Kind[AdvanceReservation] = interfaces.Kind(
+    "Reservation", reservation_documents.checked, apply, RESOURCE, admit=admit, status=status
+)

@@ -1,0 +1,25 @@
+"""The calendar of advance reservations, as far as the caller may see it."""
+
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.explain import answer_types, explain_gangs
+from scheduler.messages import calendar_states
+
+
+def calendar(explainer: explain_gangs.Explain) -> answer_types.Calendar:
+    """Return all reservations by their start. Everybody sees when nodes are taken, but not for which other tenant."""
+    loop, shown = explainer.loop, explainer.tenants()
+    lineages = {above for tenant in shown or () for above in loop.machine.lineage(tenant)}
+    reservations = [
+        answer_types.Reservation(
+            name=each.name,
+            phase=each.phase,
+            start=each.start,
+            end=each.end,
+            tenant=each.tenant if shown is None or each.tenant in ("", *lineages) else readable_namespaces.ANOTHER,
+            nodes=list(each.nodes),
+            gpus=each.gpus,
+            message=each.message,
+        )
+        for each in calendar_states.every(loop.machine, loop.clock())
+    ]
+    return answer_types.Calendar(by=explainer.by(), reservations=reservations)

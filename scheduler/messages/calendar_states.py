@@ -1,0 +1,70 @@
+"""What has become of each advance reservation, for its status, ``kubectl muster calendar``, the console and replays."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from scheduler.gang import machine_state
+from scheduler.gang.reservations import calendars, reserved_capacity
+from scheduler.messages import calendar_messages, wording
+from scheduler.model import reasons
+
+Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """One reservation now. Times, tenant and nodes are those that it has booked, else those that it asks for.
+
+    Attributes
+    ----------
+    gpus : int
+        Of those of its nodes that are in the cluster now.
+    reason, refusal : str
+        Code and words of why it does not have what it asks for; "" if it does.
+    blocked_by : tuple of str
+        Gangs on its nodes that may not be evicted, each with why.
+    """
+
+    name: str
+    phase: Phase
+    start: str
+    end: str
+    tenant: str
+    nodes: tuple[str, ...]
+    gpus: int
+    reason: str
+    refusal: str
+    blocked_by: tuple[str, ...]
+
+    @property
+    def message(self) -> str:
+        """Return what an administrator has to know; "" if all is well."""
+        blocked = reasons.some(self.blocked_by, calendar_messages.NAMED)
+        return "; ".join(filter(None, (self.refusal, blocked and f"gangs on its nodes may not be evicted: {blocked}")))
+
+
+def of(state: machine_state.MachineState, entry: reserved_capacity.Entry, now: float) -> State:
+    """Return the state of a reservation; `now` is the machine's time."""
+    name, booking, today = entry.wanted.name, entry.booking, now + state.calendar.epoch_s
+    terms, fleet, nodes = booking or entry.wanted, state.scoring.topology, booking.nodes if booking else ()
+    reserved = state.reservations.of(reserved_capacity.Purpose.CALENDAR).get(name)
+    staying = tuple(calendars.staying(state, reserved, now)) if reserved else ()
+    phase: Phase = "Scheduled" if today < terms.start else "Blocked" if staying else "Active"
+    refusal = wording.describe([entry.refusal]) if entry.refusal else ""
+    return State(
+        name,
+        "Ended" if terms.end <= today else phase if booking else "Refused",
+        calendar_messages.moment(terms.start),
+        calendar_messages.moment(terms.end),
+        terms.tenant,
+        nodes,
+        sum(int(fleet.gpus[fleet.row[node]]) for node in nodes if node in fleet.row),
+        entry.refusal.reason if entry.refusal else "",
+        refusal + "; its earlier booking stays in force" * bool(refusal and booking),
+        tuple(f"{gang} ({calendar_messages.PROTECTIONS[why]})" for gang, why in staying),
+    )
+
+
+def every(state: machine_state.MachineState, now: float) -> list[State]:
+    """Return the states of all reservations, by their start."""
+    return sorted((of(state, each, now) for each in state.calendar.entries.values()), key=lambda each: each.start)

@@ -1,0 +1,195 @@
+"""``Reservation``: nodes for maintenance or for a tenant at a time, for the live scheduler and for replays."""
+
+from __future__ import annotations
+
+import datetime
+import re
+import zoneinfo
+from pathlib import Path
+from typing import Annotated, Literal
+
+import pydantic
+
+from scheduler.common import bad_input, document
+from scheduler.model import advance_reservations, node_admission, time_limits
+
+TIME = re.compile(
+    r"(\d{4})-(\d\d?)-(\d\d?)(?:[Tt ] *(\d\d?):(\d\d)(?::(\d\d)(?:\.\d*)?)? *(?:(Z|z|UTC)|([-+])(\d\d?):?(\d\d)?)?)?",
+    re.ASCII,
+)
+"""RFC 3339 and YAML's timestamps, also without seconds, zone or time of day."""
+
+REMEDY = "write it as 2027-01-05T08:00:00Z, or as 2027-01-05 08:00 with spec.timeZone"
+
+
+def _as_text(value: object) -> object:
+    """YAML makes a date of a time without quotes, and a number of a duration without unit."""
+    return value.isoformat() if isinstance(value, datetime.date) else str(value) if type(value) is int else value
+
+
+Text = Annotated[str, pydantic.BeforeValidator(_as_text)]
+Name = Annotated[str, pydantic.Field(min_length=1, max_length=253)]
+
+
+class Spec(pydantic.BaseModel):
+    """Which nodes are reserved, when, and for whom."""
+
+    model_config = document.STRICT
+
+    start: Text = pydantic.Field(description="Such as 2027-01-05T08:00:00Z, or 2027-01-05 08:00 with timeZone.")
+    end: Text | None = pydantic.Field(None, description="As start. Give end or duration.")
+    duration: Text | None = pydantic.Field(None, description="Such as 90m, 8h or 5d.")
+    time_zone: str | None = pydantic.Field(None, description="For times without an offset, such as Europe/Berlin.")
+    tenant: Name | None = pydantic.Field(
+        None, description="Only gangs of this tenant, and of those below it, use the nodes. Give tenant or maintenance."
+    )
+    maintenance: bool = pydantic.Field(False, description="No gang uses the nodes.")
+    domains: list[Name] = pydantic.Field([], description="Nodes, racks or blocks by name; a node has to be in one.")
+    node_selector: dict[Name, str] = pydantic.Field({}, description="Labels that a node has to have.")
+    gpu_model: Name | None = pydantic.Field(None, description="Only GPUs of this model count, such as H100.")
+    gpus: Annotated[int, pydantic.Field(ge=1, le=10_000_000, strict=True)] | None = pydantic.Field(
+        None, description="Muster chooses whole nodes with so many GPUs. Without it, all nodes that match are reserved."
+    )
+    required_level: Name | None = pydantic.Field(
+        None, description="With gpus: all nodes are in one domain of this level."
+    )
+    drain_before: Text = pydantic.Field(
+        time_limits.duration(advance_reservations.DRAIN_S),
+        description="From so long before the start, gangs whose run time is unknown no longer start on the nodes; 4h by default.",
+    )
+
+
+class _Metadata(pydantic.BaseModel):
+    model_config = document.STRICT
+
+    name: Name
+
+
+class _Reservation(pydantic.BaseModel):
+    model_config = document.STRICT
+
+    api_version: Literal["muster.dev/v1alpha1"]
+    kind: Literal["Reservation"]
+    metadata: _Metadata
+    spec: Spec
+
+
+def read(path: Path, error: type[bad_input.BadInput]) -> tuple[advance_reservations.AdvanceReservation, ...]:
+    """Read the reservations of a file, as ``kubectl apply`` takes it.
+
+    Raises
+    ------
+    BadInput
+        Of the class `error`.
+    """
+    found: dict[str, advance_reservations.AdvanceReservation] = {}
+    for source in document.read_objects(path, error):
+        each = checked(source)
+        if found.setdefault(each.name, each) is not each:
+            raise source.fault(("metadata", "name"), "two reservations have this name", each.name, "rename one")
+    return tuple(found.values())
+
+
+def checked(source: document.Document) -> advance_reservations.AdvanceReservation:
+    """Return the reservation of a document.
+
+    Raises
+    ------
+    BadInput
+    """
+    whole = source.check(_Reservation)
+    spec = whole.spec
+    if spec.maintenance == bool(spec.tenant):
+        raise source.fault(
+            ("spec", "tenant"),
+            "it is for a tenant or for maintenance",
+            remedy="write either tenant or maintenance: true",
+        )
+    if not (spec.domains or spec.node_selector or spec.gpu_model or spec.gpus):
+        remedy = "write domains, nodeSelector, gpuModel or gpus; domains: [cluster] reserves all nodes"
+        raise source.fault(("spec", "domains"), "no nodes are selected", remedy=remedy)
+    if spec.required_level and not spec.gpus:
+        raise source.fault(
+            ("spec", "requiredLevel"), "needs spec.gpus", remedy="add it, or name the domain in spec.domains"
+        )
+    start, end = _times(source, spec)
+    return advance_reservations.AdvanceReservation(
+        whole.metadata.name,
+        start,
+        end,
+        tenant=spec.tenant or "",
+        selector=tuple(
+            node_admission.Requirement(key, "In", (value,)) for key, value in sorted(spec.node_selector.items())
+        ),
+        domains=tuple(spec.domains),
+        gpus=spec.gpus or 0,
+        gpu_model=spec.gpu_model or "",
+        level=spec.required_level or "",
+        drain_s=_duration_s(source, "drainBefore", spec.drain_before),
+    )
+
+
+def _times(source: document.Document, spec: Spec) -> tuple[float, float]:
+    try:
+        zone = zoneinfo.ZoneInfo(spec.time_zone) if spec.time_zone else None
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+        remedy = "write a name such as Europe/Berlin, or an offset in each time"
+        raise source.fault(("spec", "timeZone"), "unknown time zone", spec.time_zone, remedy) from None
+
+    def read_time(field: str, text: str) -> float:
+        try:
+            return seconds(text, zone)
+        except ValueError as problem:
+            raise source.fault(("spec", field), str(problem), text, REMEDY) from None
+
+    if (spec.end is None) == (spec.duration is None):
+        raise source.fault(("spec", "end"), "it needs one end", remedy="write either end or duration")
+    start = read_time("start", spec.start)
+    end = (
+        start + round(_duration_s(source, "duration", spec.duration))
+        if spec.duration
+        else read_time("end", spec.end or "")
+    )
+    if end <= start:
+        field = "duration" if spec.duration else "end"
+        raise source.fault(
+            ("spec", field), "it does not end after its start", spec.duration or spec.end, "write a later end"
+        )
+    return start, end
+
+
+def _duration_s(source: document.Document, field: str, text: str) -> float:
+    try:
+        return time_limits.duration_s(text)
+    except ValueError as remedy:
+        raise source.fault(("spec", field), "is no duration", text, str(remedy)) from None
+
+
+def seconds(text: str, zone: datetime.tzinfo | None = None) -> float:
+    """Return the whole seconds since 1970 of a time; `zone` is for one without an offset.
+
+    >>> seconds("2023-11-14 23:13:20 +01:00"), seconds("2023-11-14", datetime.UTC)
+    (1700000000.0, 1699920000.0)
+
+    Raises
+    ------
+    ValueError
+    """
+    match = TIME.fullmatch(text.strip())
+    if match is None:
+        raise ValueError("is no time")
+    *parts, utc, sign, hours, minutes = match.groups()
+    year, month, day, hour, minute, second = (int(part or 0) for part in parts)
+    if not 1970 <= year <= 2200:
+        raise ValueError("the year must be from 1970 to 2200")
+    if utc or sign:
+        offset = datetime.timedelta(hours=int(hours or 0), minutes=int(minutes or 0))
+        if offset > datetime.timedelta(hours=14):
+            raise ValueError("no time zone has this offset")
+        zone = datetime.timezone(-offset if sign == "-" else offset)
+    if zone is None:
+        raise ValueError("has no time zone")
+    moment = datetime.datetime(year, month, day, hour, minute, second, tzinfo=zone)
+    if moment.utcoffset() != moment.replace(fold=1).utcoffset():
+        raise ValueError("occurs twice or not at all, because the clocks change then")
+    return moment.timestamp()

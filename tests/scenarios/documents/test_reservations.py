@@ -1,0 +1,92 @@
+"""Reservation objects under a running scheduler."""
+
+import asyncio
+import time
+
+from scheduler.common.apiserver import timestamps
+from scheduler.documents.kinds import reservations
+from scheduler.model import names
+from scheduler.record import replays
+from tests.support import scenarios
+from tests.support.towns import Gang
+
+RESERVATIONS = "reservations.muster.dev"
+
+
+async def reserve(town, name, in_s, **spec):
+    spec = {"start": timestamps.timestamp(time.time() + in_s), "duration": "10m"} | spec
+    town.create(RESERVATIONS, {"metadata": {"name": name}, "spec": spec})
+    await asyncio.sleep(2)
+
+
+def status(town, name):
+    return town.store.get(RESERVATIONS, "", name)["status"]
+
+
+def condition(town, name, kind):
+    found = next(each for each in status(town, name)["conditions"] if each["type"] == kind)
+    return found["status"], found["reason"], found["message"]
+
+
+def test_a_maintenance_window_evicts_names_and_ends_across_a_restart(tmp_path, monkeypatch):
+    async def play(town):
+        first, second, _ = scenarios.nodes(town)
+        town.submit(Gang("moves", "job", 1, 8, node=first))
+        town.submit(Gang("stays", "job", 1, 8, node=second))
+        town.patch("jobs.batch", "stays", {"metadata": {"annotations": {names.PREEMPTIBLE: "false"}}})
+        await asyncio.sleep(5)
+        for node in (first, second):
+            town.patch("nodes", node, {"metadata": {"labels": {"example.com/pdu": "7"}}})
+        await reserve(town, "pdu", 100, maintenance=True, nodeSelector={"example.com/pdu": "7"})
+        await asyncio.sleep(5)
+        booked = status(town, "pdu")
+        assert (booked["phase"], booked["nodes"], booked["gpus"]) == ("Scheduled", [first, second], 16)
+        assert booked["blockedBy"] == ["default/job-stays (not preemptible)"]
+
+        await town.restart()
+        await asyncio.sleep(120)
+        assert scenarios.running(town) == {"stays"}
+        assert "Reservation pdu has started on its nodes" in scenarios.last_event(town, "moves", "GangEvicted")
+        assert f"Reservation pdu holds 1 node for maintenance until {booked['end']}" in scenarios.message(
+            town, "job-moves"
+        )
+        assert condition(town, "pdu", "Ready")[:2] == ("False", "Blocked")
+        town.end("stays")
+        await asyncio.sleep(30)
+        assert condition(town, "pdu", "Ready")[:2] == ("True", "Active")
+
+        await asyncio.sleep(600)
+        assert scenarios.running(town) == {"moves"} and status(town, "pdu")["phase"] == "Ended"
+        assert replays.replay(tmp_path / "log").difference is None
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", audit_folder=str(tmp_path / "log"))
+
+
+def test_a_tenant_keeps_its_nodes_and_a_conflict_is_refused(tmp_path, monkeypatch):
+    async def play(town):
+        first, second = scenarios.nodes(town)
+        town.submit(Gang("busy", "job", 1, 8, node=first))
+        await asyncio.sleep(5)
+        await reserve(town, "ml", 60, tenant="ml", gpus=8, gpuModel="h100")
+        town.end("busy")
+        await reserve(town, "late", 60, maintenance=True, domains=["cluster"])
+        await town.restart()  # with both nodes idle it would choose the first one
+        await asyncio.sleep(70)
+        assert status(town, "ml")["nodes"] == [second]
+        verdict, reason, message = condition(town, "late", "Accepted")
+        assert (verdict, reason) == ("False", "Overlap") and message.startswith("Reservation ml has some of the nodes")
+        loop = town.home.scheduler.loop
+        [warning] = reservations.admit(loop, "late", loop.machine.calendar.entries["late"].wanted)
+        assert warning == f"refused: {message}"
+
+        town.delete(RESERVATIONS, "late")
+        town.submit(Gang("other", "job", 2, 8))
+        town.submit(Gang("own", "job", 1, 8, tenant="ml"))
+        await asyncio.sleep(5)
+        assert scenarios.running(town) == {"own"} and scenarios.nodes_of(town, "own") == [second]
+        town.end("own")
+        town.delete(RESERVATIONS, "ml")
+        await asyncio.sleep(30)
+        assert scenarios.running(town) == {"other"}
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
