@@ -5,8 +5,9 @@ pinned to. The plan takes only nodes that publish such devices, and puts no more
 A claim is allocated once and whole, so where one asks for GPUs and for NICs of `vendors.NICS`, Muster allocates both.
 """
 
+import functools
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
@@ -34,7 +35,7 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
     is_passthrough = has_reader and passthrough_requests.are_meant(selectors)
     if has_reader and not is_passthrough:
         return True
-    if not named and _named(vendors.NICS, selectors):
+    if not named and _named(tuple(vendors.NICS), selectors):
         return False
     try:
         if any(catalog.unattached(catalog.match(device_catalog.DeviceFilter(selectors)))):
@@ -48,15 +49,18 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
     return not supply(kind_of(request), classes, catalog).each
 
 
-def _named(drivers: Iterable[str], selectors: tuple[str, ...]) -> set[str]:
-    return {driver for driver in drivers if any(driver in text for text in selectors)}
+@functools.lru_cache(maxsize=1024)
+def _named(drivers: tuple[str, ...], selectors: tuple[str, ...]) -> frozenset[str]:
+    return frozenset(driver for driver in drivers if any(driver in text for text in selectors))
 
 
 def _is_for_nics(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool:
     """Return whether a request that is not `planned` by itself is for the NICs of a network driver in `vendors.NICS`."""
     selectors = device_classes.selectors_of(request, classes)
     try:
-        return bool(_named(vendors.NICS, selectors) or catalog.match(device_catalog.DeviceFilter(selectors)).most)
+        return bool(
+            _named(tuple(vendors.NICS), selectors) or catalog.match(device_catalog.DeviceFilter(selectors)).most
+        )
     except device_catalog.SelectorError:
         return False
 

@@ -2,7 +2,7 @@
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -72,8 +72,8 @@ def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Sp
 MAX_CHOICES = 32
 """Combinations of alternatives that are tried for one pod; prioritised lists have at most eight."""
 
-MAX_CACHED = 1024
-"""Different sets of claims whose requests a catalog caches."""
+MAX_CACHED = 4096
+"""Different sets of claims, and pod templates, whose requests a catalog caches."""
 
 
 def of(
@@ -94,15 +94,31 @@ def of(
         still come; otherwise the pod has to change.
     """
     catalog = fleet.catalog()
-    key = msgspec.json.encode((tuple(specs.values()), pod.extended, classes))
-    ways = catalog.pod_requests.get(key)
-    if ways is None:  # the names of the pod and its claims are only for errors, and these are not cached
-        ways = _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
+    of_devices = msgspec.json.encode((tuple(specs.values()), pod.extended, classes))
+    of_node = msgspec.json.encode((pod.cpu_milli, pod.memory_mib, pod.nodes, pod.resources, pod.caps))
+
+    def for_devices() -> tuple[requests.PodRequest, ...]:
+        # The names of the pod and its claims are only for errors, and these are not cached.
+        return _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
+
+    def for_pod() -> tuple[requests.PodRequest, ...]:
+        ways = (_for_pod(way, pod) for way in _cached(catalog, of_devices, for_devices))
+        preferred, *others = itertools.islice(dict.fromkeys(ways), MAX_CHOICES)
+        return (replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred,)
+
+    return _cached(catalog, of_devices + of_node, for_pod)[0]
+
+
+def _cached(
+    catalog: device_catalog.Catalog, key: bytes, derive: Callable[[], tuple[requests.PodRequest, ...]]
+) -> tuple[requests.PodRequest, ...]:
+    """Derive requests once for all pods of a template. The key has all that they depend on beside the catalog."""
+    if (known := catalog.pod_requests.get(key)) is None:
+        known = derive()
         if len(catalog.pod_requests) >= MAX_CACHED:
             catalog.pod_requests.clear()
-        catalog.pod_requests[key] = ways
-    preferred, *others = itertools.islice(dict.fromkeys(_for_pod(way, pod) for way in ways), MAX_CHOICES)
-    return replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred
+        catalog.pod_requests[key] = known
+    return known
 
 
 def _device_requests(

@@ -150,6 +150,8 @@ def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
 
 def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.DeviceClass] | None:
     """Return the extended resource of a pod for which only devices of ours can stand, with its class; None for none."""
+    if not pod.extended:
+        return None
     classes = [device_class for _, device_class in sorted(known.store["classes"].items())]
     for resource, count in pod.extended:
         own = _missed(pod, resource, known) or (None if pod.node else device_classes.of_resource(classes, resource))
@@ -210,8 +212,11 @@ def planned_requests(pod: pods.Pod, known: world.World) -> list[claims.Request]:
 
 def _requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
     """Yield the requests of a pod that mean devices of ours, alternatives one by one, with their claim or template."""
-    ways = ((claim, way) for claim, request in all_requests(pod, known) for way in request.alternatives or (request,))
-    return ((claim, way) for claim, way in ways if _ours(way, known))
+    return ((claim, way) for claim, way in _ways(pod, known) if _ours(way, known))
+
+
+def _ways(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
+    return ((claim, way) for claim, request in all_requests(pod, known) for way in request.alternatives or (request,))
 
 
 def all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
@@ -229,9 +234,9 @@ def barred(pod: pods.Pod, known: world.World) -> str:
     """
     if pod.node:
         return ""
-    for claim, request in _requests(pod, known):
-        elsewhere = pod.scheduler in OTHER_SCHEDULERS
-        if not (request.admin or elsewhere) or ownership_rules.tolerates(request):
+    elsewhere = pod.scheduler in OTHER_SCHEDULERS
+    for claim, request in _ways(pod, known):
+        if not (request.admin or elsewhere) or ownership_rules.tolerates(request) or not _ours(request, known):
             continue
         if not candidates((request,), known).only_owned:
             continue

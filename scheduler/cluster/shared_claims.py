@@ -40,6 +40,8 @@ def borrowed(pod: pods.Pod, known: world.World) -> dict[str, claims.Claim]:
 
 def pending_holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
     """Return a pod of another gang that has still to get the devices for a claim of a pod: they decide its node."""
+    if not may_share(pod):
+        return None
     gang = known.gang_of(pod)
     firsts = filter(None, (_first(claim, known) for claim in _lent(pod, known) if claim.rows is None))
     return next((first for first in firsts if known.gang_of(first) != gang), None)
@@ -50,7 +52,7 @@ def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
 
     A plan in force stays as it is when the pod has ended that got them, until its gang is adopted anew as the `heir`.
     """
-    if not _may_share(pod):
+    if not may_share(pod):
         return []
 
     def is_lent(claim: claims.Claim) -> bool:
@@ -65,7 +67,7 @@ def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
     return [claim for claim in named if claim is not None and is_lent(claim)]
 
 
-def _may_share(pod: pods.Pod) -> bool:
+def may_share(pod: pods.Pod) -> bool:
     """Return whether others can name a claim of a pod: one from a template is for one pod, or for a PodGroup."""
     return bool(pod.group) or not all(ref.template for ref in pod.claims)
 
@@ -126,6 +128,8 @@ def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: wor
 
 def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
     """Return the other living pods of a pod's gang that name a claim of it."""
+    if not may_share(pod):
+        return []
     gang = known.gang_of(pod)
     named = [_common(pod, ref, known) for ref in pod.claims]
     users = {user.uid: user for claim in named if claim is not None for user in _users(claim, known)}
@@ -141,7 +145,7 @@ def followers(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
 
 def all_followers(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
     """Return the `followers` of all members of a gang: they are no members themselves."""
-    return [follower for each in seen.members if _may_share(each.pod) for follower in followers(each.pod, known)]
+    return [follower for each in seen.members if may_share(each.pod) for follower in followers(each.pod, known)]
 
 
 def together(pod: pods.Pod, others: Iterable[pods.Pod]) -> pods.Pod:
@@ -192,7 +196,7 @@ def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.P
 
 def of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
     """Return the living pods of other gangs that name a claim for which a gang's pods get the devices."""
-    refs = ((member.pod, ref) for member in seen.members for ref in member.pod.claims)
+    refs = ((member.pod, ref) for member in seen.members if may_share(member.pod) for ref in member.pod.claims)
     named = (_common(pod, ref, known) for pod, ref in refs if ref.claim not in borrowed(pod, known))
     common = {claim.key: claim for claim in named if claim is not None}
     if not common:
@@ -284,7 +288,7 @@ def _planned(pod: pods.Pod, known: world.World) -> bool:
 
 def with_users(members: Iterable[pods.Pod], known: world.World) -> Iterator[tuple[claims.Claim, list[pods.Pod]]]:
     """Yield the claims of ours that several living pods name, with the pods."""
-    several = (_common(pod, ref, known) for pod in members for ref in pod.claims)
+    several = (_common(pod, ref, known) for pod in filter(may_share, members) for ref in pod.claims)
     named = {claim.key: claim for claim in several if claim is not None}
     for _, claim in sorted(named.items()):
         if ownership.concerns(claim.spec, known) is not True:

@@ -35,7 +35,8 @@ def confined(
     """
     if observed.gang is None:
         return observed
-    observed = replace(observed, gang=_capped(observed.gang, fleet, spellings))
+    if _names_labels(observed.gang):
+        observed = replace(observed, gang=_capped(observed.gang, fleet, spellings))
     if not observed.within or observed.gang is None:
         return observed
     named = [(assigned, _domain(assigned, fleet, spellings)) for assigned in observed.within]
@@ -84,6 +85,10 @@ def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, sp
                 "give them the same selector and tolerations, or remove that annotation"
             )
     return ""
+
+
+def _names_labels(gang: gangs.Gang) -> bool:
+    return bool(gang.apart or gang.balances or gang.roles_apart or any(role.request.caps for role in gang.roles))
 
 
 def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> gangs.Gang:

@@ -1,5 +1,6 @@
 """The node rules in their order, and how they are run for pods and templates."""
 
+import functools
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -50,16 +51,22 @@ RULES: tuple[framework.NodeRule, ...] = (
 )
 
 
+@functools.cache
+def _with(hook: str, rules: tuple[framework.NodeRule, ...]) -> tuple[framework.NodeRule, ...]:
+    """Return the rules that override a hook."""
+    return tuple(rule for rule in rules if getattr(type(rule), hook) is not getattr(framework.NodeRule, hook))
+
+
 def pre_enqueue(pod: pods.Pod, known: world.World) -> None:
     """Raise NotYet while a rule holds a pod back."""
-    for rule in RULES:
+    for rule in _with("pre_enqueue", RULES):
         rule.pre_enqueue(pod, known)
 
 
 def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
     """Return a pod or template with all that it asks of its node beside devices; raise NotYet while no node can have it."""
     known, nodes = context.known, pod.nodes
-    for rule in RULES if not (pod.node or names.PLANNED_RANK in pod.annotations) else ():
+    for rule in _with("applies_to", RULES) if not (pod.node or names.PLANNED_RANK in pod.annotations) else ():
         if rule.applies_to(pod, known):
             if rule.wake_ups is not None:
                 known.subscribe(pod, rule.wake_ups)  # first: the rule may raise
@@ -81,20 +88,20 @@ def _need_labels(pod: pods.Pod, required: tuple[node_admission.Requirement, ...]
 
 def with_resources(pod: pods.Pod, known: world.World) -> pods.Pod:
     """Return a pod whose resources have what the rules count for it."""
-    more = [resource for rule in RULES for resource in rule.resources(pod, known)]
+    more = [resource for rule in _with("resources", RULES) for resource in rule.resources(pod, known)]
     return replace(pod, resources=tuple(sorted((*pod.resources, *more)))) if more else pod
 
 
 def admit(pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
     """Return the request with which a pod is submitted; raise NotYet while it can't be."""
-    for rule in RULES:
+    for rule in _with("admit", RULES):
         request = rule.admit(pod, request, context)
     return request
 
 
 def constrain(seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
     """Return a gang with the constraints between its pods, or with its problem."""
-    for rule in RULES:
+    for rule in _with("constrain", RULES):
         seen = rule.constrain(seen, context)
     return seen
 

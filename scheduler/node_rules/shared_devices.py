@@ -34,7 +34,7 @@ class SharedDevices(framework.NodeRule):
 
 def problem(members: Iterable[pods.Pod], known: world.World) -> str:
     """Say which claim of some pods others use too that can't run beside them, and what to do; "" where there is none."""
-    waiting = [pod for pod in members if not shared_claims.is_served(pod, known)]
+    waiting = [pod for pod in members if shared_claims.may_share(pod) and not shared_claims.is_served(pod, known)]
     for claim, users in shared_claims.with_users(waiting, known):
         if any(inter_pod_affinity.are_apart(*pair, known) for pair in itertools.combinations(users, 2)):
             several = reasons.some([user.name for user in users], NAMED)

@@ -17,7 +17,9 @@ from scheduler.service import config
 with lazy_imports.deferred():
     import asyncio
 
-    from scheduler.common import exit_errors
+    import uvloop
+
+    from scheduler.common import exit_errors, heap
     from scheduler.common.telemetry import logs
     from scheduler.observer import observers
     from scheduler.service import app
@@ -41,7 +43,8 @@ def run(**values: Any) -> None:
     """Run the scheduler until SIGTERM."""
     validated = options.validated(config.Config, values)
     logs.to_stderr(validated.log_level)
-    asyncio.run(app.main(validated))
+    heap.collect_seldom()
+    uvloop.run(app.main(validated))
 
 
 @group.command()

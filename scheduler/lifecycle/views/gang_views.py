@@ -68,8 +68,9 @@ class GangView:
         cache = self.known.gangs.derived
         for workload in derivations.recognize(cache, identity, members, self.objects, asked, wanted, hopeless):
             if workload.gang is None or any(map(_devices, workload.gang.roles)):
-                known = replace(workload, gang=workload.gang and spelled(workload.gang, compiled.spellings))
-                known = replace(known, problem=known.problem or shared_devices.problem(members, self.known))
+                gang = workload.gang and spelled(workload.gang, compiled.spellings)
+                problem = workload.problem or shared_devices.problem(members, self.known)
+                known = replace(workload, gang=gang, problem=problem)
                 if not known.problem:
                     known = registry.constrain(known, self.context(compiled))
                 yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
@@ -348,6 +349,11 @@ def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:
 
 def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:
     """Call levels as the fleet calls them; unknown ones stay as they were written, to be refused by name."""
+    constraints = (gang.constraint, *(each.constraint for each in gang.roles))
+    named = {level for each in constraints for level in (each.required, each.preferred)}
+    others = any(each.segment or each.spread or each.followers for each in gang.roles)
+    if not others and all(levels.get(level, level) == level for level in named):
+        return gang
 
     def constraint(wanted: gangs.TopologyConstraint) -> gangs.TopologyConstraint:
         required, preferred = (

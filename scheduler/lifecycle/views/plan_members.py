@@ -35,8 +35,9 @@ def unplanned(known: world.World, workload: observed_gangs.ObservedGang) -> Iter
     planned = {member.pod.uid for member in workload.members}
     stay = operators.of(workload.identity).keeps_companions
     for pod in known.gangs.members(workload.identity.key):
-        runs = pod.node and not (pod.gone or pod.uid in planned)
+        if pod.uid in planned or not pod.node or pod.gone:
+            continue
         companion = not stay and (not pod.has_devices or ownership.foreign(pod, known))
-        if runs and (companion or shared_claims.holder(pod, known) is not None):
+        if companion or shared_claims.holder(pod, known) is not None:
             yield pod
     yield from shared_claims.guests(workload, known)

@@ -133,7 +133,8 @@ def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> o
         return outlines.topology(_spec(key, objects), f"{key[0]} {key[1]}/{key[2]}")
 
     if len(all_groups := set().union(*named)) < 2:
-        return outline if outline.required else replace(outline, required=level(all_groups))
+        required = outline.required or level(all_groups)
+        return outline if required == outline.required else replace(outline, required=required)
     parts = (
         part if part.required or named.count(groups) > 1 else replace(part, required=level(groups))
         for part, groups in zip(outline.parts, named, strict=True)
