@@ -514,6 +514,8 @@ class World:
             self.look_for(node_admission.Admission(terms=change.after.reach))
         for row in change.before.rows or () if change.before else ():
             self.on_pool.get(row.pool, {}).pop(change.key, None)
+            if not self.on_pool.get(row.pool):
+                self.on_pool.pop(row.pool, None)
             self.moved_pools.add(row.pool)
             self.fleet_changed |= row.pool in self.live.renamed
             if change.after is None or change.after.rows != change.before.rows:
