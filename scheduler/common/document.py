@@ -190,7 +190,8 @@ def _parse(file: str, text: str, error: type[bad_input.BadInput], several: bool)
     try:
         if line := too_deep(text, kind, MAX_DEPTH + 1):
             raise error(f"nested more than {MAX_DEPTH} levels deep", file=file, line=line)
-        for top in iter(loader.get_node, None) if several else filter(None, [loader.get_single_node()]):
+        tops = (loader.get_node() for _ in iter(loader.check_node, False))
+        for top in tops if several else filter(None, [loader.get_single_node()]):
             reader = _Reader(loader, file, error)
             documents.append(Document(file, reader.value(top, ()), reader.lines, error))
         if not documents:
