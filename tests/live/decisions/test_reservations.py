@@ -53,7 +53,9 @@ async def test_a_maintenance_window_empties_its_rack_under_load(team: teams.Team
         await kubectl("wait", name, "--for=condition=Ready", f"--timeout={patient(30):.0f}s")
         status = json.loads(await kubectl("get", name, "-o", "json"))["status"]
         assert status["nodes"] == sorted(pod["spec"]["nodeName"] for pod in inside)
-        assert not [pod for pod in await team.pods() if teams.alive(pod) and pod["spec"].get("nodeName") in status["nodes"]]
+        assert not [
+            pod for pod in await team.pods() if teams.alive(pod) and pod["spec"].get("nodeName") in status["nodes"]
+        ]
         await team.event_note("Job/inside", "GangWaiting", f"holds 4 nodes for maintenance until {status['end']}")
     finally:
         await kubectl("delete", name)
