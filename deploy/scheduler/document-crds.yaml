@@ -65,11 +65,26 @@ spec:
                       type: string
                       minLength: 1
                 x-kubernetes-preserve-unknown-fields: true
+              preset:
+                type: string
+                enum:
+                - default
+                - training
+                - inference
+                - packing
+                description: 'Gives all that pods and gangs leave out. default: the built-in policy muster, a balance
+                  of bandwidth and free capacity. training: the fastest links and the fewest racks, even if that
+                  breaks up free nodes. inference: standalone pods on the emptiest nodes, so that a failed node
+                  takes few replicas with it. packing: used nodes and racks first, even on slower links, so that
+                  whole ones stay free. Without a preset it is as with default, but the weights pressure and mixed
+                  of gangs are 0.'
               pods:
-                description: Rule and per-mille weights for lone pods; weights that a rule does not name are refused.
+                description: How the node of a standalone pod is chosen.
                 type: object
                 properties:
                   rule:
+                    description: opportunity-cost, the default, weighs what a place uses up. least-allocated spreads
+                      and most-allocated packs, as in kube-scheduler. The others are published rules, for comparisons.
                     type: string
                     enum:
                     - opportunity-cost
@@ -83,17 +98,79 @@ spec:
                     - most-allocated
                     - first-fit
                   weights:
+                    description: Weights of the rule opportunity-cost, per mille; terms are in GPUs. Only their
+                      ratios matter.
                     type: object
-                    additionalProperties:
-                      type: integer
-                      minimum: 0
-                      maximum: 1000000
+                    properties:
+                      bandwidth:
+                        description: 'GPUs of the pod, times the share by which their links on the node are slower
+                          than the cluster''s best. Default: 400.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      left:
+                        description: 'GPUs that stay free on the node, in eighths. More gives the tightest fit.
+                          Default: 100.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      open:
+                        description: '1 if all GPUs of the node are free. More keeps whole nodes for large pods.
+                          Default: 75.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      value:
+                        description: 'What the GPUs that the pod touches lose in worth. More puts shares and MIG
+                          partitions on GPUs in use. Default: 5000.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      gpu_left:
+                        description: 'For a share, what stays free of its GPU. More gives the tightest fit. Default:
+                          150.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      left_cpu:
+                        description: 'For a pod without GPUs, the free GPUs of the node, in eighths. More keeps
+                          it away from them. Default: 60.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      fragmentation:
+                        description: 'Growth of the free GPUs that the average pod can''t use. Needs an expected
+                          workload, which only muster-sim has. Default: 300.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      stranded:
+                        description: 'Growth of the free GPUs for which the node has too few CPUs left. Needs an
+                          expected workload, which only muster-sim has. Default: 4000.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      pressure:
+                        description: 'GPUs of the pod, times the demand that needs their model. Needs an expected
+                          workload, which only muster-sim has. Default: 500.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      scarcity:
+                        description: 'Opening a free node, the more the fewer are left for pods that need a whole
+                          one. Needs an expected workload, which only muster-sim has. Default: 500.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                    x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-preserve-unknown-fields: true
               gangs:
-                description: Rules and per-mille weights for gangs.
+                description: How the nodes of a gang of several pods are chosen, and the GPUs of any pod.
                 type: object
                 properties:
                   domains:
+                    description: opportunity-cost, the default, weighs what a place uses up. tas-best-fit and tas-least-free
+                      are the orders of Kueue's topology-aware scheduling. first-fit takes the first nodes.
                     type: string
                     enum:
                     - opportunity-cost
@@ -101,16 +178,54 @@ spec:
                     - tas-least-free
                     - first-fit
                   devices:
+                    description: best-subset, the default, takes the GPUs of a node with the fastest links. first-fit
+                      takes the first.
                     type: string
                     enum:
                     - best-subset
                     - first-fit
                   weights:
+                    description: Weights of the rule opportunity-cost, per mille; terms are in GPUs. Only their
+                      ratios matter.
                     type: object
-                    additionalProperties:
-                      type: integer
-                      minimum: 0
-                      maximum: 1000000
+                    properties:
+                      bandwidth:
+                        description: 'GPUs of the gang, times the share by which its predicted bandwidth is below
+                          the cluster''s best. Default: 400.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      nodes:
+                        description: 'GPUs that later pods of 1, 2, 4 or 8 GPUs can''t use any more. More fills
+                          the nodes that are in use. Default: 100.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      domains:
+                        description: 'The same for free nodes in each rack and block. More keeps whole racks for
+                          large gangs. Default: 50.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      span:
+                        description: '1 for each node, rack and block that the gang touches. More gives a compact
+                          gang. Default: 50.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      mixed:
+                        description: 'GPUs of the gang, times the share by which its slowest GPU model is slower.
+                          More keeps it on one model. Default: 0.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                      pressure:
+                        description: 'GPUs of the gang, times the demand that needs their model. Needs an expected
+                          workload, which only muster-sim has. Default: 0.'
+                        type: integer
+                        minimum: 0
+                        maximum: 1000000
+                    x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-preserve-unknown-fields: true
             x-kubernetes-preserve-unknown-fields: true
           status:

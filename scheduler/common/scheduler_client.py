@@ -26,7 +26,7 @@ TRIES = 5
 DRAWS = 20
 """The proxy takes any replica at random; of two, the leader is missed so often in a row once in a million times."""
 
-OF_THE_LEADER = ("/explain/capacity",)
+OF_THE_LEADER = ("/explain/capacity", "/explain/policy")
 """Questions that no other replica can answer: it knows neither who waits nor how much of the quotas is used."""
 
 PAUSE_S = 1.0

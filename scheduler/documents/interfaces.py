@@ -25,7 +25,9 @@ class Loop(Protocol):
     """The control loop, as far as documents need it."""
 
     known: world.World
-    clock: Callable[[], float]
+
+    @property
+    def clock(self) -> Callable[[], float]: ...
 
     @property
     def machine(self) -> decision_machine.Machine: ...

@@ -107,7 +107,8 @@ class GangLine(Value, frozen=True):
     `name` is that of its GangPlacement, `owner` that of the object with its Events. `since` is when it came to its
     state, as far as this replica knows; "" where it does not. `starts` is null unless the gang waits, for the first seconds, and
     where nothing tells. `pool` is the inference pool of which it is a replica, with its kind; "" for none. With
-    `linksAssumed` the bandwidth rests on the links of a machine model; it is 0 where the links are unknown.
+    `linksAssumed` the bandwidth rests on the links of a machine model; it is 0 where the links are unknown. `policy` is the
+    scoring policy that chose its place, or that would choose it now.
     """
 
     namespace: str
@@ -129,6 +130,7 @@ class GangLine(Value, frozen=True):
     starts: ExpectedStart | None = None
     pool: str = ""
     links_assumed: bool = False
+    policy: str = ""
 
 
 class Gangs(Value, frozen=True):
@@ -385,6 +387,7 @@ class Wish(Value, frozen=True):
     refusal: Refusal | None
     needs_to_go: Clearing | None
     links_assumed: bool = False
+    policy: str = ""
 
 
 class WhatIf(Value, frozen=True):
@@ -394,6 +397,51 @@ class WhatIf(Value, frozen=True):
     fits: bool
     gangs: list[Wish]
     ignored: list[str]
+
+
+class TrialStart(Value, frozen=True):
+    """Where a gang would start, after how many seconds from now, and by which scoring policy."""
+
+    nodes: list[str]
+    domain: str
+    bandwidth_mb_s: int
+    wait_s: float
+    policy: str
+
+
+class TrialDifference(Value, frozen=True):
+    """A gang under the policies in force (`before`) and those that are tried (`after`); null where it would not start."""
+
+    gang: str
+    gpus: int
+    before: TrialStart | None
+    after: TrialStart | None
+
+
+class TrialFigures(Value, frozen=True):
+    """Bandwidth and waits of the gangs that start on both sides, and the free GPUs that their average pod can't use."""
+
+    started: int
+    mean_bandwidth_mb_s: int
+    mean_wait_s: float
+    longest_wait_s: float
+    stranded_gpus: float
+
+
+class PolicyTrial(Value, frozen=True):
+    """The gangs that run or wait now, placed again under the policies in force and under others; nothing was changed.
+
+    Of `gangs`, `elsewhere` would get other nodes, and `differing` other nodes, bandwidth or waits. `differences` has the largest.
+    """
+
+    by: Replica
+    tried: str
+    gangs: int
+    elsewhere: int
+    differing: int
+    before: TrialFigures
+    after: TrialFigures
+    differences: list[TrialDifference]
 
 
 Starts = Literal["now", "later", "never"]

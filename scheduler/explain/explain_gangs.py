@@ -279,7 +279,14 @@ class Explain:
             since=self._since(tracked),
             starts=expected_start(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             pool=gang.replica.pool if gang and gang.replica else "",
+            policy=self._policy(tracked),
         )
+
+    def _policy(self, tracked: tracked_gangs.TrackedGang) -> str:
+        chosen, gang = tracked.plan or tracked.placement, tracked.workload.gang
+        if chosen is not None:
+            return chosen.policy
+        return self.loop.machine.scoring.for_gang(gang).policy.metadata.name if gang else ""
 
     def room(self) -> snapshots.Snapshot:
         """Return a copy of what is free."""

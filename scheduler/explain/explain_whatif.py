@@ -12,7 +12,7 @@ from functools import partial
 from scheduler.claims import device_assignment, needs
 from scheduler.cluster import fleet, taken_accelerators
 from scheduler.common.http import problems
-from scheduler.explain import answer_types, explain_gangs, manifest
+from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
 from scheduler.gang import capacity_search, decision_machine, effects, events
 from scheduler.gang.reservations import followed_gangs, reserved_capacity
 from scheduler.messages import gang_messages, refusal_messages
@@ -200,6 +200,7 @@ class Trial:
             passed_over=[explain_gangs.candidate(each) for each in story.passed_over],
             refusal=explain_gangs.refused(why) if why else None,
             needs_to_go=opened,
+            policy=story.policy,
         )
 
 
@@ -273,6 +274,9 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         loop.known.wake.set()
         raise FleetChanged("the labels and taints that it asks for are read from the nodes just now: ask again")
     machine = core.copy(loop.clock())
+    if asked.policies:
+        proposed_policies = explain_policies.proposal(list(asked.policies), machine)
+        machine.assign(proposed_policies.over(machine.scoring.assignment))
     return Trial(
         explainer,
         wanted,

@@ -13,10 +13,9 @@ import yaml
 
 from scheduler.claims import pod_requests
 from scheduler.cluster import fleet, mirror, mirrored_objects, unpinned_pods, world
-from scheduler.common import bad_input
+from scheduler.common import bad_input, document
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.common.document import too_deep
 from scheduler.explain import manifest_fields
 from scheduler.lifecycle.views import gang_views
 from scheduler.model import causes, node_admission, requests
@@ -43,6 +42,8 @@ WORKLOADS = {
     ("resource.k8s.io", "ResourceClaimTemplate"): "ResourceClaimTemplate",
 }
 """What is read, by API group and kind, with the name that `outlines.Objects` has for it."""
+
+SCORING_POLICY = ("muster.dev/v1alpha1", "ScoringPolicy")
 
 ONE_BY_ONE = ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet")
 """Owners whose pods are placed one by one. Each pod is a gang; of a DaemonSet one is read."""
@@ -74,6 +75,8 @@ class Manifest:
         Namespace and labels of all pods and templates, also of ignored objects.
     looks_elsewhere : bool
         An affinity may select pods of other namespaces than its own.
+    policies : tuple of Document
+        ScoringPolicies, under which the gangs are tried.
     """
 
     objects: Mapping[tuple[str, str, str], JsonObject] = field(default_factory=dict)
@@ -85,6 +88,7 @@ class Manifest:
     volumes: Mapping[mirror.Key, str] = field(default_factory=dict)
     labelled: tuple[pods.Pod, ...] = ()
     looks_elsewhere: bool = False
+    policies: tuple[document.Document, ...] = ()
 
     def namespaces(self) -> set[str]:
         """Return the namespaces of the objects that say something about devices."""
@@ -100,7 +104,7 @@ def parse(body: bytes, namespace: str) -> Manifest:
     BadInput
     """
     try:
-        items = [item for document in _documents(body) for item in _objects(document)]
+        items = [item for top in _documents(body) for item in _objects(top)]
     except (yaml.YAMLError, ValueError, RecursionError) as problem:
         if isinstance(problem, bad_input.BadInput):
             raise
@@ -108,7 +112,10 @@ def parse(body: bytes, namespace: str) -> Manifest:
         raise _bad(f"is neither YAML nor JSON: {text}", remedy="send what kubectl apply takes") from None
     if not items or len(items) > MAX_OBJECTS:
         raise _bad(f"has {len(items)} objects", remedy=f"send from 1 to {MAX_OBJECTS}")
-    return _sorted([made for item in items for made in _made(item, items)], namespace)
+    scoring = [item for item in items if (item.get("apiVersion"), item.get("kind")) == SCORING_POLICY]
+    others = [made for item in items if item not in scoring for made in _made(item, items)]
+    proposed = tuple(document.of("ScoringPolicy of the manifest", item, bad_input.BadInput) for item in scoring)
+    return replace(_sorted(others, namespace), policies=proposed)
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,12 +316,12 @@ def _whole(where: str, workload: observed_gangs.ObservedGang) -> observed_gangs.
 
 def _documents(body: bytes) -> Iterator[Any]:
     loader, text = getattr(yaml, "CSafeLoader", yaml.SafeLoader), body.decode()
-    if too_deep(text, loader, MAX_DEPTH):
+    if document.too_deep(text, loader, MAX_DEPTH):
         raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="take the nesting out")
-    for document in yaml.load_all(text, loader):
-        if document is not None:
-            _measure(document)
-            yield document
+    for top in yaml.load_all(text, loader):
+        if top is not None:
+            _measure(top)
+            yield top
 
 
 def _measure(document: object) -> None:

@@ -80,6 +80,7 @@ def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Repl
             domain=placement.domain if placement else "",
             bandwidth_mb_s=placement.bandwidth_mb_s if placement else 0,
             links_assumed=bool(placement and placement.links_assumed),
+            policy=placement.policy if placement else "",
             why="the decision log tells of it",
             since=timestamp(last.at),
         ),

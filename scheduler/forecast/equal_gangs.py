@@ -114,7 +114,7 @@ class Copies:
     def grants(self) -> tuple[snapshots.Grant, ...]:
         """Return devices for all of them."""
         nodes, pod = np.flatnonzero(self.pods), self.scoring.demand(self.asked.roles[0].request)
-        rule = self.scoring.policy.spec.gangs.devices
+        rule = self.scoring.for_gang(self.asked).policy.spec.gangs.devices
         return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
 
 

@@ -28,7 +28,7 @@ from scheduler.gang.replacements import Kept
 from scheduler.gang.reservations import calendars, followed_gangs, reserved_capacity
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons, time_limits
-from scheduler.placement import engine, placements, scorings
+from scheduler.placement import engine, placements, scoring_policies, scorings
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
 
@@ -117,6 +117,12 @@ class Machine(machine_state.MachineState):
         elif self.config.patience_s:
             times += (entry.since + self.config.patience_s for entry in heads)
         return min((time for time in times if time > after), default=math.inf)
+
+    def assign(self, assignment: scoring_policies.Assignment) -> None:
+        """Score by other policies from now on, without serving the queue."""
+        self.scoring = self.scoring.assigned(assignment)
+        self.queue.forget()
+        self._best.clear()
 
     def knows(self, name: str) -> bool:
         """Return whether a gang waits, rests or holds devices."""
@@ -257,9 +263,7 @@ class Machine(machine_state.MachineState):
                 self.ledger.shares.restore(past, now)
                 return False
             case events.PoliciesChanged(assignment):
-                self.scoring = self.scoring.assigned(assignment)
-                self.queue.forget()
-                self._best.clear()
+                self.assign(assignment)
                 return True
             case events.CalendarChanged(wanted, epoch_s):
                 calendars.update(self, wanted, epoch_s)

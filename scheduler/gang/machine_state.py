@@ -535,7 +535,7 @@ class MachineState:
         """Return the predicted bandwidth that a gang would have if nothing else ran; 0 where that is not known."""
         if gang.label_rules:
             return 0
-        asks = gang.roles, gang.constraint, gang.min_member, gang.within
+        asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
         if asks not in self._best:
             empty = node_capacity.empty_fleet(self.scoring.topology)
             answer = engine.place(empty, gang, self.scoring, self.tiers)
@@ -733,6 +733,7 @@ class MachineState:
         gang = entry.gang
         if gang.stateful:
             placement = spread_placement.in_turns(self.scoring.topology, gang, placement)
+        placement = replace(placement, policy=self.scoring.for_gang(gang).policy.metadata.name)
         self.queue.remove(gang.name)
         self.take(gang, placement.grants)
         self.decisions += 1

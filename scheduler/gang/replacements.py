@@ -74,9 +74,11 @@ def fill(
     Placement
         Of the whole gang, with the kept grants as they are.
     """
-    search = searches.Search(snapshot, score, tiers)
+    score = score.for_gang(gang)  # the parts that are placed below name no policy
+    search, policy = searches.Search(snapshot, score, tiers), score.policy.metadata.name
     if not kept:
-        return label_values.place(search, gang)
+        anew = label_values.place(search, gang)
+        return replace(anew, policy=policy) if isinstance(anew, placements.Placement) else anew
     trial, grants, picks = transactions.Plan(snapshot), dict(kept), dict(chosen)
     try:
         for group in _groups(alike_devices.bound(snapshot.topology, gang, kept.values()), kept):
@@ -93,9 +95,8 @@ def fill(
     if crowded:
         return crowded
     placement = located(snapshot.topology, gang, tuple(grants[rank] for rank in sorted(grants)), score, tiers)
-    return replace(
-        placement, choices=tuple(picks.get(rank, 0) for rank in sorted(grants)) if any(picks.values()) else ()
-    )
+    picked = tuple(picks.get(rank, 0) for rank in sorted(grants)) if any(picks.values()) else ()
+    return replace(placement, choices=picked, policy=policy)
 
 
 def choices(before: placements.Placement, kept: Kept) -> dict[int, int]:
@@ -117,7 +118,8 @@ def located(
     nodes = [grant.node for grant in grants]
     domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
     level = fleet.tree.levels[int(fleet.tree.level[domain])]
-    mb_s, assumed = role_choice.predict(fleet, grants, score, tiers), bandwidths.are_assumed(fleet, grants)
+    mb_s = role_choice.predict(fleet, grants, score.for_gang(gang), tiers)
+    assumed = bandwidths.are_assumed(fleet, grants)
     return placements.Placement(gang, grants, fleet.tree.names[domain], level, mb_s, links_assumed=assumed)
 
 

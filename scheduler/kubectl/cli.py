@@ -30,7 +30,8 @@ with lazy_imports.deferred():
 
     from scheduler.common import exit_errors
     from scheduler.common.apiserver import client, errors
-    from scheduler.kubectl import agent_tools, approvals, records, tables, views
+    from scheduler.kubectl import agent_tools, approvals, policy_views, records, tables, views
+    from scheduler.policies import proposals
 
 FAILED, UNREACHABLE, MISSING, NO_ROOM = 1, 3, 4, 5
 
@@ -300,9 +301,13 @@ def calendar(**values: Any) -> None:
     "--filename",
     "files",
     type=click.File("rb"),
-    required=True,
     multiple=True,
     help="Manifest, YAML or JSON; - for standard input. Several are tried together.",
+)
+@click.option(
+    "--policy",
+    metavar="FILE",
+    help="ScoringPolicy file, built-in name or preset:NAME to try: for the manifest, or without -f for all gangs.",
 )
 @click.option(
     "--priority",
@@ -318,14 +323,24 @@ def calendar(**values: Any) -> None:
 )
 @namespaced
 @common
-def whatif(files: Sequence[BinaryIO], priority: int, replicas: int, **values: Any) -> None:
+def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replicas: int, **values: Any) -> None:
     """Show whether a manifest would fit now: where, on which devices, or what is missing. Changes nothing.
 
     Exit code 0 where all of it would fit, 5 where not. With --replicas: 0 where so many copies start now, 3 where some
     start later, 4 where they never can, and 1 without an answer.
+
+    With --policy alone, the gangs that run or wait are placed again under that policy: which would get other nodes, and how
+    bandwidth, waits and stranded GPUs would change.
     """
     call = Call(values)
-    body = b"\n---\n".join(file.read(MAX_MANIFEST + 1) for file in files)
+    if not files and (policy is None or replicas or priority):
+        raise click.UsageError("give a manifest with -f, or --policy alone")
+    proposed = [] if policy is None else [yaml.safe_dump(proposals.as_object(each)) for each in proposals.load(policy)]
+    body = b"\n---\n".join([*(file.read(MAX_MANIFEST + 1) for file in files), *map(str.encode, proposed)])
+    if not files:
+        tried = call.ask("/explain/policy", body=body)
+        call.write(tried, lambda paper: policy_views.trial(paper, tried))
+        return
     if len(body) > MAX_MANIFEST:
         raise click.UsageError(f"-f {', '.join(file.name for file in files)}: more than {MAX_MANIFEST} bytes")
     params = {"namespace": call.namespace, "priority": str(priority)}

@@ -107,6 +107,7 @@ def line(item: JsonObject) -> scheduler_client.Answer:
         "domain": plan.get("domain", ""),
         "bandwidthMbS": plan.get("bandwidthMBs", 0),
         "linksAssumed": plan.get("linksAssumed", False),
+        "policy": plan.get("policy", ""),
         "why": _why(status),
         "since": status.get("changedAt", ""),
     }

@@ -45,6 +45,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "asks": "; ".join(_role(each) for each in answer["roles"]),
             "domain": " ".join(dict.fromkeys((gang["level"], gang["domain"]))).strip(),
             "bandwidth": _bandwidth(gang),
+            "policy": gang.get("policy", ""),
             "decision": str(answer["decision"] or ""),
             "decision id": answer["decisionId"],
         },
@@ -174,7 +175,8 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         others = reasons.counted(gang["ahead"] or 0, "gang waits", "gangs wait")
         ahead = f"{others} with the same or a higher priority" if gang["ahead"] else ""
         asks = "; ".join(_role(each) for each in gang["roles"])
-        _facts(paper, {"answer": gang["text"], "asks": asks, "bandwidth": _bandwidth(gang), "queue": ahead})
+        facts = {"answer": gang["text"], "asks": asks, "bandwidth": _bandwidth(gang), "policy": gang.get("policy", "")}
+        _facts(paper, facts | {"queue": ahead})
         _refusal(paper, gang["refusal"])
         _clearing(paper, gang["needsToGo"])
         _members(paper, gang["members"])

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Container, Mapping, Sequence
 
+from scheduler import policies
 from scheduler.cluster import fleet
 from scheduler.common import bad_input
 from scheduler.gang import capacity_search, effects
@@ -161,7 +162,17 @@ def planned(gang: tracked_gangs.TrackedGang) -> str:
 def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
     """Say where a gang goes; `sharing` counts its pods that no plan names, since they use the devices of another."""
     more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
-    return "placed" if gang.placement is None else placed(gang.placement) + more + _sharing(gang.placement)
+    if gang.placement is None:
+        return "placed"
+    return placed(gang.placement) + more + _sharing(gang.placement) + _scored(gang.placement)
+
+
+def _scored(placement: placements.Placement) -> str:
+    """Name a policy that is not the default one: a standalone pod has no status, only its Event."""
+    named, used = placement.gang.policy, placement.policy
+    if used and named and named != used:
+        return f"; scored by the policy {used}, because no ScoringPolicy {named} is in force"
+    return f"; scored by the policy {used}" if used not in ("", policies.DEFAULT) else ""
 
 
 def _sharing(placement: placements.Placement) -> str:

@@ -49,6 +49,7 @@ READ = (
     names.CHECKPOINT,
     names.ALIKE,
     names.SEPARATE_GPUS,
+    names.SCORING_POLICY,
 )
 """Annotations that are read; every other one under our prefix is written by Muster, or is a slip."""
 
@@ -79,6 +80,7 @@ PLACING = (
     names.MIN_MEMBER,
     names.ALIKE,
     names.SEPARATE_GPUS,
+    names.SCORING_POLICY,
 )
 """Those that only a plan can fulfil."""
 
@@ -122,6 +124,7 @@ class GangAnnotations:
     decision_id: str = ""
     alike: tuple[str, ...] = ()
     separate_gpus: bool = False
+    policy: str = ""
     time_limit_s: float = 0.0
     soft_limit_s: float = 0.0
 
@@ -170,6 +173,7 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
         decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
         alike=reader.attributes(),
         separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),
+        policy=reader.name(names.SCORING_POLICY, _SUBDOMAIN, LABEL_LENGTH, "the name of a ScoringPolicy"),
         time_limit_s=reader.duration_s(names.TIME_LIMIT),
         soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
     )

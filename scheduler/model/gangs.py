@@ -295,6 +295,8 @@ class Gang:
         stage of a JobSet have two: that stage, and the first.
     time_limit_s, soft_limit_s : float
         The hard and the soft time limit that it sets itself; 0 for none. See `time_limits.TimeLimits`.
+    policy : str
+        The ScoringPolicy that its workload names; "" for that of its tenant, or of the cluster.
 
     Raises
     ------
@@ -334,6 +336,7 @@ class Gang:
     parents: tuple[str, ...] = ()
     time_limit_s: float = 0.0
     soft_limit_s: float = 0.0
+    policy: str = ""
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

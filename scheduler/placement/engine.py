@@ -75,7 +75,7 @@ def place(
     if gang.alike:
         ways = alike_devices.ways(snapshot.topology, gang)
         return alike_devices.best(gang, ((words, place(snapshot, way, score, tiers, within)) for words, way in ways))
-    search = searches.Search(snapshot, score, tiers, within)
+    search = searches.Search(snapshot, score.for_gang(gang), tiers, within)
     return _place_first(search, gang) if alternatives.exist(gang) else _place(search, gang)
 
 
@@ -232,7 +232,7 @@ def fits(
         return False
     if gang.alike:
         return any(fits(snapshot, way, score, tiers, within) for _, way in alike_devices.ways(snapshot.topology, gang))
-    search = searches.Search(snapshot, score, tiers, within)
+    search = searches.Search(snapshot, score.for_gang(gang), tiers, within)
     if alternatives.exist(gang):
         return any(_fits(search, way.gang) for way in _ways(search, gang))
     return _fits(search, gang)

@@ -61,6 +61,7 @@ def explain(
     -----
     Deciding is deterministic, so the story of a past decision is this function on the snapshot of that time.
     """
+    score = score.for_gang(gang)
     decision = engine.place(snapshot, gang, score, tiers)
     compared: tuple[placements.Candidate, ...] = ()
     if isinstance(decision, placements.Placement):

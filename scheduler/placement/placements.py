@@ -1,7 +1,7 @@
 """The engine's answer: which pod gets which devices of which node, and why there."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from scheduler.model import gangs
 from scheduler.snapshot import snapshots
@@ -49,6 +49,8 @@ class Placement:
         Why it is where it is although another place had the better score, in words; "" for the place with the best score.
     links_assumed : bool
         The bandwidth rests on the links of a machine model, which nobody has read on these nodes.
+    policy : str
+        Name of the scoring policy by which the machine has chosen it; "" for devices that a gang was found with.
     """
 
     gang: gangs.Gang
@@ -61,6 +63,7 @@ class Placement:
     choices: tuple[int, ...] = ()
     wish: str = ""
     links_assumed: bool = False
+    policy: str = field(default="", compare=False)
 
     def members(self) -> Iterator[tuple[int, gangs.Role, snapshots.Grant]]:
         """Yield ``(rank, role, grant)`` of every placed pod in rank order."""

@@ -55,6 +55,39 @@ Those of the choice of GPU models are 0 here, since decision logs of earlier rel
 """
 
 
+EXPECTED = " Needs an expected workload, which only muster-sim has."
+
+POD_TERMS = {
+    "bandwidth": "GPUs of the pod, times the share by which their links on the node are slower than the cluster's best.",
+    "left": "GPUs that stay free on the node, in eighths. More gives the tightest fit.",
+    "open": "1 if all GPUs of the node are free. More keeps whole nodes for large pods.",
+    "value": "What the GPUs that the pod touches lose in worth. More puts shares and MIG partitions on GPUs in use.",
+    "gpu_left": "For a share, what stays free of its GPU. More gives the tightest fit.",
+    "left_cpu": "For a pod without GPUs, the free GPUs of the node, in eighths. More keeps it away from them.",
+    "fragmentation": "Growth of the free GPUs that the average pod can't use." + EXPECTED,
+    "stranded": "Growth of the free GPUs for which the node has too few CPUs left." + EXPECTED,
+    "pressure": "GPUs of the pod, times the demand that needs their model." + EXPECTED,
+    "scarcity": "Opening a free node, the more the fewer are left for pods that need a whole one." + EXPECTED,
+}
+GANG_TERMS = {
+    "bandwidth": "GPUs of the gang, times the share by which its predicted bandwidth is below the cluster's best.",
+    "nodes": "GPUs that later pods of 1, 2, 4 or 8 GPUs can't use any more. More fills the nodes that are in use.",
+    "domains": "The same for free nodes in each rack and block. More keeps whole racks for large gangs.",
+    "span": "1 for each node, rack and block that the gang touches. More gives a compact gang.",
+    "mixed": "GPUs of the gang, times the share by which its slowest GPU model is slower. More keeps it on one model.",
+    "pressure": "GPUs of the gang, times the demand that needs their model." + EXPECTED,
+}
+"""What each weight multiplies, for ``kubectl explain`` and the manual."""
+
+
+def _weights(terms: dict[str, str], defaults: dict[str, int]) -> Any:
+    """Return the field of a rule's weights, with a schema that describes each."""
+    each = pydantic.TypeAdapter(Weight).json_schema()
+    named = {name: each | {"description": f"{text} Default: {defaults[name]}."} for name, text in terms.items()}
+    about = "Weights of the rule opportunity-cost, per mille; terms are in GPUs. Only their ratios matter."
+    return pydantic.Field({}, description=about, json_schema_extra={"properties": dict(named)})
+
+
 class _Frozen(pydantic.BaseModel):
     model_config = pydantic.ConfigDict(frozen=True, extra="forbid", populate_by_name=True)
 
@@ -68,10 +101,14 @@ def _check_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> N
 
 
 class PodScoring(_Frozen):
-    """Rule and per-mille weights for lone pods; weights that a rule does not name are refused."""
+    """How the node of a standalone pod is chosen."""
 
-    rule: PodRule = "opportunity-cost"
-    weights: dict[str, Weight] = {}
+    rule: PodRule = pydantic.Field(
+        "opportunity-cost",
+        description="opportunity-cost, the default, weighs what a place uses up. least-allocated spreads and most-allocated "
+        "packs, as in kube-scheduler. The others are published rules, for comparisons.",
+    )
+    weights: dict[str, Weight] = _weights(POD_TERMS, POD_WEIGHTS["opportunity-cost"])
 
     @pydantic.model_validator(mode="after")
     def _known_weights(self) -> "PodScoring":
@@ -80,11 +117,18 @@ class PodScoring(_Frozen):
 
 
 class GangScoring(_Frozen):
-    """Rules and per-mille weights for gangs."""
+    """How the nodes of a gang of several pods are chosen, and the GPUs of any pod."""
 
-    domains: DomainRule = "opportunity-cost"
-    devices: DeviceRule = "best-subset"
-    weights: dict[str, Weight] = {}
+    domains: DomainRule = pydantic.Field(
+        "opportunity-cost",
+        description="opportunity-cost, the default, weighs what a place uses up. tas-best-fit and tas-least-free are the "
+        "orders of Kueue's topology-aware scheduling. first-fit takes the first nodes.",
+    )
+    devices: DeviceRule = pydantic.Field(
+        "best-subset",
+        description="best-subset, the default, takes the GPUs of a node with the fastest links. first-fit takes the first.",
+    )
+    weights: dict[str, Weight] = _weights(GANG_TERMS, GANG_WEIGHTS["opportunity-cost"])
 
     @pydantic.model_validator(mode="after")
     def _known_weights(self) -> "GangScoring":

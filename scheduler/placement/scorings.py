@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import requests
+from scheduler.model import gangs, requests
 from scheduler.placement import placements, scoring_policies
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import cost_rows, kubernetes, openings, opportunity, published, tables
@@ -78,9 +78,20 @@ class Scoring:
     _by_tie: NDArray[np.intp] = field(init=False)
     assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
     compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
+    _others: dict[str, "Scoring"] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         self._by_tie = np.argsort(self.topology.tie)
+
+    def for_gang(self, gang: gangs.Gang) -> "Scoring":
+        """Return the scoring under the policy that a gang names if that exists, else its tenant's, else the cluster's."""
+        named = self.assignment.named
+        name = gang.policy if gang.policy in named else self.assignment.tenants.get(gang.tenant)
+        if name is None:
+            return self
+        if name not in self._others:
+            self._others[name] = self._under(scoring_policies.ScoringPolicy.model_validate(named[name]))
+        return self._others[name]
 
     def fresh(self) -> "Scoring":
         """Return the same scoring with caches of its own, for another snapshot or thread."""

@@ -11,6 +11,7 @@ from scheduler.placement import scoring_policies
 from scheduler.policies import scoring_documents
 
 DEFAULT = "muster"
+PRESET = "preset:"
 
 
 class PolicyError(bad_input.BadInput):
@@ -31,7 +32,7 @@ def load(name: str) -> scoring_policies.ScoringPolicy:
     Parameters
     ----------
     name : str
-        A built-in name, or a path: anything with a slash or a ``.yaml`` or ``.yml`` ending.
+        A built-in name, ``preset:`` with the name of a preset, or a path; see `is_path`.
 
     Raises
     ------
@@ -40,13 +41,15 @@ def load(name: str) -> scoring_policies.ScoringPolicy:
     """
     if is_path(name):
         return scoring_documents.checked(document.read(Path(name), PolicyError)).policy
+    if name.startswith(PRESET):
+        return scoring_documents.of_preset(name.removeprefix(PRESET), PolicyError)
     if name not in names():
         raise PolicyError("no built-in policy of this name", value=name, remedy=f"built in are {', '.join(names())}")
     return document.parse(f"{name}.yaml", text(name), PolicyError).check(scoring_policies.ScoringPolicy)
 
 
 def is_path(name: str) -> bool:
-    """Return whether a policy is named by its file."""
+    """Return whether a policy is named by its file: with a slash, or a ``.yaml`` or ``.yml`` ending."""
     return "/" in name or name.endswith((".yaml", ".yml"))
 
 

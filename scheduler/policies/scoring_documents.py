@@ -1,13 +1,14 @@
 """``ScoringPolicy`` as people write it: a preset with changes, and whom it applies to."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated, Literal
 
 import pydantic
 
 from scheduler.common import bad_input, document
 from scheduler.placement import scoring_policies
+from scheduler.policies import presets
 
 
 class AppliesTo(pydantic.BaseModel):
@@ -29,6 +30,12 @@ class Spec(pydantic.BaseModel):
     model_config = document.STRICT
 
     applies_to: AppliesTo = AppliesTo()
+    preset: presets.Preset | None = pydantic.Field(
+        None,
+        description="Gives all that pods and gangs leave out. "
+        + " ".join(f"{name}: {purpose}." for name, purpose in presets.PURPOSES.items())
+        + " Without a preset it is as with default, but the weights pressure and mixed of gangs are 0.",
+    )
     pods: scoring_policies.PodScoring = scoring_policies.PodScoring()
     gangs: scoring_policies.GangScoring = scoring_policies.GangScoring()
 
@@ -62,10 +69,23 @@ def checked(source: document.Document) -> Scoped:
     ------
     BadInput
     """
-    written = document.as_written(source).check(_Document)
+    source = document.as_written(source)
+    written = source.check(_Document)
+    if (preset := written.spec.preset) is not None:
+        own = source.value["spec"]
+        parts = {part: presets.filled(preset, part, own.get(part, {})) for part in ("pods", "gangs")}
+        written = replace(source, value=source.value | {"spec": own | parts}).check(_Document)
     spec = scoring_policies.Spec(pods=written.spec.pods, gangs=written.spec.gangs)
     scope = written.spec.applies_to
     return Scoped(scoring_policies.ScoringPolicy(metadata=written.metadata, spec=spec), scope.cluster, scope.tenants)
+
+
+def of_preset(name: str, error: type[bad_input.BadInput]) -> scoring_policies.ScoringPolicy:
+    """Return a preset as a policy, or raise `error`."""
+    if name not in presets.SPECS:
+        raise error("no preset of this name", value=name, remedy=f"there are {', '.join(presets.SPECS)}")
+    content = {"metadata": {"name": f"preset-{name}"}, "spec": {"preset": name}}
+    return checked(document.of(name, content, error)).policy
 
 
 def check_scope(policy: Scoped, others: Iterable[Scoped], error: type[bad_input.BadInput]) -> None:

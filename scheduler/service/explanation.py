@@ -18,6 +18,7 @@ from scheduler.explain import (
     explain_capacities,
     explain_fleet,
     explain_gangs,
+    explain_policies,
     explain_whatif,
     history,
     manifest,
@@ -169,6 +170,14 @@ class Explainer:
                 (*OF_MANIFEST, explain_routes.Parameter("replicas", "Most copies to count.", int, 1, REPLICAS)),
                 reads=MANIFEST,
             ),
+            explain_routes.Question(
+                "/explain/policy",
+                "tryPolicy",
+                "What other scoring policies would change for the gangs that run or wait; nothing is changed.",
+                answer_types.PolicyTrial,
+                self._policy,
+                reads="ScoringPolicy objects as for kubectl apply, YAML or JSON.",
+            ),
             *console_questions.Console(self._explainer, self._slow.run, self.memory).questions(),
         )
         return tuple(replace(question, ask=self._limited(question)) for question in asked)
@@ -272,6 +281,12 @@ class Explainer:
         trial = await self._trial(asked)
         assert trial.machine is not None
         return await self._slow.run(explain_capacities.Count(trial, trial.machine, asked.numbers["replicas"]).answer)
+
+    async def _policy(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
+        if asked.readable.limits is not None:
+            raise problems.Forbidden("this needs the permission to list gangplacements.muster.dev in all namespaces")
+        sources = await asyncio.to_thread(explain_policies.read, asked.body)
+        return await self._slow.run(explain_policies.job(self._explainer(asked), sources))
 
     async def _manifest(self, asked: explain_routes.ExplainRequest) -> manifest.Manifest:
         """Read what was sent, if the caller may read the gangs of all its namespaces: they show what others hold there."""

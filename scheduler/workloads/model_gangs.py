@@ -116,6 +116,7 @@ def _described(
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
+        policy=next(filter(None, (each.policy for each in everyone)), ""),
     )
 
 

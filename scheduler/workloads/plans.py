@@ -46,6 +46,8 @@ class Plan:
         Score terms in the order in which they count.
     runners_up : tuple of str
         The next best domains, one sentence each.
+    policy : str
+        Name of the scoring policy that chose the place.
     """
 
     identity: observed_gangs.Identity
@@ -59,3 +61,4 @@ class Plan:
     runners_up: tuple[str, ...] = ()
     because: str = ""
     links_assumed: bool = False
+    policy: str = ""

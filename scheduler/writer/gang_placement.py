@@ -122,6 +122,7 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
         "pods": len(planned),
         "bandwidth": f"{mb_s / 1000:.0f}" if mb_s else "",
         "links": "assumed" if mb_s and plan.get("linksAssumed") else None,
+        "policy": plan.get("policy") or None,
         "changedAt": now,
         "offer": offered,
         **({} if phase is Phase.WAITING else {"starts": None}),
@@ -229,6 +230,7 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         plan.get("level", ""),
         plan.get("bandwidthMBs", 0),
         links_assumed=plan.get("linksAssumed", False),
+        policy=plan.get("policy", ""),
     )
 
 
@@ -242,6 +244,7 @@ def _plan(plan: plans.Plan, term: int) -> JsonDict:
         "level": plan.level,
         "bandwidthMBs": plan.bandwidth_mb_s,
         "linksAssumed": plan.links_assumed,
+        "policy": plan.policy,
         "terms": [{"name": name, "value": value} for name, value in plan.terms],
         "runnersUp": list(plan.runners_up),
         "pods": [_pod(pod) for pod in plan.pods],

@@ -26,17 +26,44 @@ with lazy_imports.deferred():
 AUTO_JOBS = 100_000
 
 
-@click.command()
+@click.command(context_settings={"ignore_unknown_options": True})
+@click.option("--audit", "folder", type=click.Path(path_type=Path, file_okay=False), required=True)
+@click.option("--policy")
+@console.json_option
+@click.argument("unread", nargs=-1, type=click.UNPROCESSED)
+def _audit(folder: Path, policy: str | None, as_json: bool, unread: tuple[str, ...]) -> int:
+    """Run ``replay --audit``, and return its exit code."""
+    ignored = [*unread, "--json"] if as_json and policy is None else unread
+    if ignored:
+        console.note([f"--audit reads only --policy, and --json with it; ignored: {' '.join(ignored)}"])
+    if policy is None:
+        return audit.replay(folder)
+    audit.compare(folder, policy, as_json, progress)
+    return 0
+
+
+class _Replay(click.Command):
+    """With ``--audit`` the required TRACE and fleet are not wanted, so another command reads the arguments."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if any(word.partition("=")[0] == "--audit" for word in args) and not set(args) & set(ctx.help_option_names):
+            with _audit.make_context(ctx.info_name, args, ctx.parent) as own:
+                ctx.exit(_audit.invoke(own))
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_Replay)
 @inputs.options
 @click.option(
     "--audit",
     type=click.Path(path_type=Path, file_okay=False),
-    is_eager=True,
     expose_value=False,
-    callback=lambda ctx, _, folder: folder and ctx.exit(audit.replay(folder)),
-    help="Check a live scheduler's decision log, decide it again, list the differences, and end; no TRACE.",
+    help="Check a live scheduler's decision log and decide it again; with --policy, say what that would have changed. "
+    "No TRACE.",
 )
-@click.option("--policy", "name", default="muster", show_default=True, help="Built-in name or ScoringPolicy file.")
+@click.option(
+    "--policy", "name", default="muster", show_default=True, help="Built-in name, preset:NAME or ScoringPolicy file."
+)
 @click.option("--seed", type=click.IntRange(0), default=0, show_default=True, help="Failures, ties, synthetic jobs.")
 @click.option("--out", type=click.Path(path_type=Path), help="Folder for report, jobs, series and the decision log.")
 @click.option(

@@ -14,6 +14,7 @@ from simulator.commands import console, inputs, plan
 with lazy_imports.deferred():
     import yaml
 
+    from scheduler.policies import proposals, scoring_documents
     from scheduler.service import config
     from simulator import scenario, whole_files, workers
     from simulator.commands import replay, slow_paths
@@ -74,6 +75,7 @@ def command(
     \b
     muster-sim tune jobs.csv --fleet fleet.yaml --out tuned
     helm upgrade muster deploy/chart --namespace muster-system --reset-then-reuse-values -f tuned/values.yaml
+    kubectl apply -f tuned/policy.yaml  # or only the weights, without a restart
     """
     measure = goals.measure(words)
     spec = plan_documents.PlanSpec(
@@ -114,8 +116,9 @@ def _prepare(case: cases.Case, processes: workers.Processes) -> None:
 
 
 def write(folder: Path, best: tunings.Setting) -> None:
-    """Write values for the chart; and for a scheduler without it, the policy and the settings that name it."""
-    documents = {"values": values(best), "policy": _policy(best), "settings": settings(best, Path())}
+    """Write values for the chart; and without it, the policy for ``kubectl apply`` or for the settings that name it."""
+    policy = proposals.as_object(scoring_documents.Scoped(best.policy, cluster=True))
+    documents = {"values": values(best), "policy": policy, "settings": settings(best, Path())}
     for name, document in documents.items():
         whole_files.write_text(folder / f"{name}.yaml", yaml.safe_dump(document, sort_keys=False))
 

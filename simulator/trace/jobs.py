@@ -30,7 +30,7 @@ LATER = frozenset(
         *("balances", "passing", "Admission.preferred", "device_tolerations", "followers", "roles_apart", "template"),
         *("recorded_on", "alike", "replica", "pod_priority", "top_priority", "inner", "together", "label_rules"),
         *("mixes", "serves", "resident", "gpu_parts", "guaranteed", "waits_in_place", "protected_pods", "timed"),
-        *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus"),
+        *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus", "policy"),
     }
 )
 """Fields of requests and gangs that release 0.1.0 did not have: unused, they leave the hash of a trace as it was."""

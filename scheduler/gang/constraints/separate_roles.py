@@ -131,7 +131,7 @@ def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answe
     placed = []
     for role in gang.roles:
         alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
-        answer = engine.place(search.snapshot, alone, search.score, search.tiers)
+        answer = engine.place(search.snapshot, alone, search.score.for_gang(gang), search.tiers)
         if isinstance(answer, reasons.Rejection):
             return answer
         placed.append(answer)

@@ -152,7 +152,7 @@ def leaders(
         grants=tuple(grants),
         domain=fleet.tree.names[domain],
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
-        bandwidth_mb_s=role_choice.predict(fleet, grants, score, tiers),
+        bandwidth_mb_s=role_choice.predict(fleet, grants, score.for_gang(gang), tiers),
         choices=(),
         links_assumed=bandwidths.are_assumed(fleet, grants),
     )

@@ -77,6 +77,7 @@ def build(
         runners_up=tuple(f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.rivals),
         because=gang.because,
         links_assumed=placement.links_assumed,
+        policy=placement.policy,
     )
 
 

@@ -34,6 +34,7 @@ spec:
         - {name: Reason, type: string, jsonPath: .status.reason}
         - {name: Starts, type: string, jsonPath: .status.starts.median, description: When it is expected to start, priority: 1}
         - {name: Tenant, type: string, jsonPath: .spec.tenant, priority: 1}
+        - {name: Policy, type: string, jsonPath: .status.policy, priority: 1}
         - {name: Message, type: string, jsonPath: .status.message, priority: 1}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
       schema:
@@ -78,6 +79,7 @@ spec:
                     level: {type: string, maxLength: 317}
                     bandwidthMBs: {type: integer, format: int64, description: Predicted bus bandwidth in MB/s}
                     linksAssumed: {type: boolean, description: The prediction rests on the links of a machine model}
+                    policy: {type: string, maxLength: 63, description: The ScoringPolicy that chose the place}
                     terms:
                       type: array
                       maxItems: 64
@@ -139,6 +141,7 @@ spec:
                 pods: {type: integer, minimum: 0}
                 bandwidth: {type: string, maxLength: 32}
                 links: {type: string, maxLength: 32}
+                policy: {type: string, maxLength: 63, description: The ScoringPolicy that chose the place}
                 changedAt: {type: string, format: date-time}
                 starts:
                   type: object

@@ -1,0 +1,84 @@
+"""Scoring policies that are tried before they are applied."""
+
+from collections.abc import Container, Iterable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from scheduler import policies
+from scheduler.common import document
+from scheduler.placement import scoring_policies
+from scheduler.policies import scoring_documents
+from scheduler.policies.scoring_documents import Scoped
+
+
+def load(name: str) -> list[Scoped]:
+    """Return the policies of a file, or a built-in one as the policy of the cluster.
+
+    Raises
+    ------
+    PolicyError
+    """
+    if not policies.is_path(name):
+        return [Scoped(policies.load(name), cluster=True)]
+    return checked(document.read_objects(Path(name), policies.PolicyError), name)
+
+
+def checked(sources: Iterable[document.Document], file: str) -> list[Scoped]:
+    """Return the policies of some documents, which must not contradict each other.
+
+    Raises
+    ------
+    PolicyError
+    """
+    read: dict[str, Scoped] = {}
+    for source in sources:
+        policy = scoring_documents.checked(source)
+        if policy.name in read:
+            raise source.fault(("metadata", "name"), "two policies of one name", policy.name)
+        try:
+            scoring_documents.check_scope(policy, read.values(), policies.PolicyError)
+        except policies.PolicyError as error:
+            error.file, error.line = source.file, source.line(("spec", "appliesTo"))
+            raise
+        read[policy.name] = policy
+    if not read:
+        raise policies.PolicyError("there is no ScoringPolicy", file=file)
+    return list(read.values())
+
+
+def as_object(policy: Scoped) -> dict[str, Any]:
+    """Return a policy for ``kubectl apply``."""
+    item = scoring_policies.plain(policy.policy)
+    return item | {"spec": {"appliesTo": {"cluster": policy.cluster, "tenants": list(policy.tenants)}, **item["spec"]}}
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """Policies that replace those of the same names, and take over the cluster and the tenants that they apply to."""
+
+    proposed: tuple[Scoped, ...]
+
+    @classmethod
+    def of(cls, proposed: Sequence[Scoped], existing: Container[str]) -> "Proposal":
+        """Take a single new policy that applies to nobody as one for the cluster, as ``--policy`` does."""
+        if len(proposed) == 1 and not proposed[0].tenants and proposed[0].name not in existing:
+            return cls((replace(proposed[0], cluster=True),))
+        return cls(tuple(proposed))
+
+    def over(self, in_force: scoring_policies.Assignment) -> scoring_policies.Assignment:
+        """Return who would get which policy."""
+        own = scoring_documents.assignment(self.proposed)
+        replaced = any(in_force.named.get(name) == in_force.cluster for name in own.named)
+        tenants = {tenant: name for tenant, name in in_force.tenants.items() if name not in own.named}
+        cluster = own.cluster or (None if replaced else in_force.cluster)
+        return scoring_policies.Assignment(cluster, in_force.named | own.named, tenants | own.tenants)
+
+    def in_words(self) -> str:
+        """Say whom each policy is tried for."""
+        return "; ".join(f"{each.name} for {_scope(each)}" for each in self.proposed)
+
+
+def _scope(policy: Scoped) -> str:
+    parts = ["the cluster"] * policy.cluster + [f"tenant {tenant}" for tenant in policy.tenants]
+    return ", ".join(parts) or "the workloads that name it"

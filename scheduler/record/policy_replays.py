@@ -1,0 +1,107 @@
+"""Replays the gangs of a decision log under other scoring policies.
+
+A log also holds the answers to its own decisions, such as when a gang was bound or ended. These are left out or moved, since
+the decisions differ now. Pods of other schedulers stay where and when they were.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from scheduler.forecast import policy_trials
+from scheduler.gang import effects, events
+from scheduler.model import requests
+from scheduler.record import logs
+
+SAMPLES = 200
+"""Times, evenly spaced over the log, at which stranded GPUs are measured."""
+
+ANSWERS = (events.Bound, events.BindFailed, events.Reconsidered, events.EvictionRequested)
+
+
+@dataclass(slots=True, eq=False)
+class Survey:
+    """What a first pass over a log finds. Events are known by their numbers.
+
+    Attributes
+    ----------
+    runs : dict of int to Run
+        By the submission of each gang that started and ended.
+    left_out : set of int
+        The ends of those gangs, and submissions and adoptions of a gang that is known already.
+    policies : set of str
+        Names of the ScoringPolicy objects that were in force at any time.
+    """
+
+    log: logs.Log
+    runs: dict[int, policy_trials.Run] = field(default_factory=dict)
+    left_out: set[int] = field(default_factory=set)
+    pods: Counter[requests.PodRequest] = field(default_factory=Counter)
+    policies: set[str] = field(default_factory=set)
+    first_s: float = 0.0
+    last_s: float = 0.0
+    entries: int = 0
+    _submitted: dict[str, int | None] = field(default_factory=dict)  # None for a gang that was found running
+    _started: dict[str, float] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for entry in self.log.entries():
+            self.first_s = self.first_s if self.entries else entry.now
+            self.last_s, self.entries = entry.now, entry.number
+            self._note(entry)
+            for decision in entry.decisions:
+                if decision.kind is effects.Start:
+                    self._started[decision.gang] = entry.now
+                elif decision.kind is effects.Reject:
+                    self._close(decision.gang)
+
+    def _note(self, entry: logs.Entry) -> None:
+        match event := entry.event:
+            case events.GangSubmitted(gang) | events.Adopted(gang) if gang.name in self._submitted:
+                self.left_out.add(entry.number)
+            case events.GangSubmitted(gang):
+                self._close(event.instead_of)
+                self._submitted[gang.name] = entry.number
+                self.pods.update(policy_trials.pods_of([gang]))
+            case events.Adopted(gang):
+                self._submitted[gang.name] = None
+                self.pods.update(policy_trials.pods_of([gang]))
+            case events.GangFinished(name) | events.GangCancelled(name):
+                submission, start = self._close(name)
+                if submission is not None and start is not None:
+                    self.runs[submission] = policy_trials.Run(start, entry.now, event, entry.number)
+                    self.left_out.add(entry.number)
+            case events.PoliciesChanged(assignment):
+                self.policies.update(assignment.named)
+
+    def _close(self, name: str) -> tuple[int | None, float | None]:
+        return self._submitted.pop(name, None), self._started.pop(name, None)
+
+    def steps(self) -> Iterator[policy_trials.Step]:
+        """Yield what came from outside, whatever was decided; a log that still grows only as far as it was surveyed."""
+        for _, entry in zip(range(self.entries), self.log.entries(), strict=False):
+            if entry.number not in self.left_out and not isinstance(entry.event, ANSWERS):
+                yield policy_trials.Step(entry.now, entry.number, entry.event, self.runs.get(entry.number))
+
+
+def compare(
+    survey: Survey, change: policy_trials.Change, progress: Callable[[int, int], None] = lambda *_: None
+) -> policy_trials.Comparison:
+    """Return what other policies would have changed until the end of a log.
+
+    Raises
+    ------
+    LogError
+    """
+    trial = policy_trials.Trial.of(survey.log.machine(), change, survey.pods)
+    times = np.linspace(survey.last_s, survey.first_s, SAMPLES).tolist()
+    for step in survey.steps():
+        while times and times[-1] < step.now:
+            trial.sample(times.pop())
+        trial.take(step)
+        progress(step.order, survey.entries)
+    while times:
+        trial.sample(times.pop(), survey.entries + 1)
+    return trial.comparison()

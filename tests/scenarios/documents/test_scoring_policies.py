@@ -1,0 +1,163 @@
+"""Who gets which policy, where that is said, and what is seen of a policy before it is applied."""
+
+import asyncio
+import json
+
+import msgspec
+import pytest
+import yaml
+
+from scheduler.common import bad_input
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.common.http import problems
+from scheduler.model import names
+from scheduler.record import journals, replays
+from scheduler.service import explanation
+from scheduler.web import explain_routes
+from tests.scenarios.documents.policy_objects import POLICIES, SPREAD, apply, nodes_of_three
+from tests.simulator import command_line
+from tests.support import live, scenarios, towns
+
+THREE = "hgx-h100=3"
+
+
+def document(name, spec):
+    return {"apiVersion": names.API_VERSION, "kind": "ScoringPolicy", "metadata": {"name": name}, "spec": spec}
+
+
+async def pair(town, name, **notes):
+    """Start a gang of two pods, and return its status."""
+    for rank in range(2):
+        scenarios.make_owned_pod(town, f"{name}-{rank}", 2, 1, {}, **notes)
+    await asyncio.sleep(5)
+    return town.store.get(towns.RECORDS, "default", f"gang-{name}")["status"]
+
+
+def test_a_workload_goes_before_its_tenant_and_the_tenant_before_the_cluster(tmp_path, monkeypatch):
+    async def play(town):
+        await apply(town, "wide", SPREAD | {"appliesTo": {"tenants": ["web"]}})
+        assert (await nodes_of_three(town, "web"), await nodes_of_three(town, "ml")) == (3, 1)
+        assert scenarios.last_event(town, "pod0-0", "GangPlanned").endswith("; scored by the policy wide")
+
+        assert (await pair(town, "a"))["policy"] == "muster"
+        await apply(town, "all", {"appliesTo": {"cluster": True}})
+        assert (await pair(town, "b"))["policy"] == "all"
+        await apply(town, "ours", {"preset": "packing", "appliesTo": {"tenants": ["default"]}})
+        assert (await pair(town, "c"))["policy"] == "ours"
+        assert (await pair(town, "d", scoring_policy="wide"))["policy"] == "wide"
+        assert (await pair(town, "e", scoring_policy="wider"))["policy"] == "ours"
+        assert any("ours, because no ScoringPolicy wider is in force" in each["message"] for each in town.of("events"))
+
+        town.patch("nodes", scenarios.nodes(town)[0], {"metadata": {"labels": {"muster.dev/rack": "r0"}}})
+        assert await nodes_of_three(town, "web") > 1, "the policies outlast a change of the topology"
+        folder = tmp_path / "log"
+        lines = [json.loads(line) for line in journals.lines(folder, journals.terms(folder)[-1])][1:]
+        starts = {each["gang"]: each["placement"] for line in lines for each in line["effects"] if "placement" in each}
+        assert [starts[f"default/gang-{name}"]["policy"] for name in "abcd"] == ["muster", "all", "ours", "wide"]
+        assert replays.replay(folder).difference is None
+
+        town.delete(POLICIES, "wide")
+        await town.restart()
+        assert town.store.get(towns.RECORDS, "default", "gang-d")["status"]["policy"] == "wide"
+
+    scenarios.run(tmp_path, monkeypatch, play, THREE, audit_folder=str(tmp_path / "log"))
+
+
+async def ask(town, path, *items, **more):
+    scheduler = town.home.scheduler
+    explainer = explanation.Explainer("test", scheduler.present, scheduler.decisions, scheduler.past)
+    [question] = (each for each in explainer.questions() if each.path == path)
+    words, body = {"namespace": "default"}, yaml.safe_dump_all(items).encode()
+    return msgspec.to_builtins(await question.ask(explain_routes.ExplainRequest(words, {"priority": 0}, body, **more)))
+
+
+async def three_small_and_a_large_one(town):
+    """Packed, the small ones leave two whole nodes for the large one; spread, it has to wait."""
+    for gang in (*(towns.Gang(f"small{n}", "bare", 1, 1) for n in range(3)), towns.Gang("large", "bare", 2, 8)):
+        town.submit(gang)
+        await asyncio.sleep(5)
+
+
+def test_whatif_compares_the_gangs_of_now_and_changes_nothing(tmp_path, monkeypatch):
+    async def play(town):
+        await three_small_and_a_large_one(town)
+        version = scenarios.machine(town).snapshot.version
+        same = await ask(town, "/explain/policy", document("same", {"preset": "default"}))
+        assert (same["gangs"], same["differences"]) == (4, []) and same["before"] == same["after"]
+
+        wide = await ask(town, "/explain/policy", document("wide", SPREAD))
+        assert (wide["tried"], wide["elsewhere"]) == ("wide for the cluster", 3)
+        large = wide["differences"][0]
+        assert (large["gang"], large["before"]["waitS"], large["after"]["policy"]) == ("default/gang-large", 0, "wide")
+        assert wide["after"]["longestWaitS"] == large["after"]["waitS"] > 0
+        assert wide["after"]["strandedGpus"] > wide["before"]["strandedGpus"] > 0
+
+        others = await ask(town, "/explain/policy", document("wide", SPREAD | {"appliesTo": {"tenants": ["web"]}}))
+        assert (others["tried"], others["differences"]) == ("wide for tenant web", [])
+        assert scenarios.machine(town).snapshot.version == version
+
+        with pytest.raises(bad_input.BadInput, match=r"line \d+, field spec\.preset"):
+            await ask(town, "/explain/policy", document("wide", {"preset": "wide"}))
+        limited = readable_namespaces.ReadableNamespaces(only_default)
+        with pytest.raises(problems.Forbidden):
+            await ask(town, "/explain/policy", document("wide", SPREAD), readable=limited)
+
+    scenarios.run(tmp_path, monkeypatch, play, THREE)
+
+
+async def only_default(namespaces):
+    return frozenset(namespaces) & {"default"}
+
+
+def test_a_manifest_and_a_forecast_go_by_the_policy_that_would_apply(tmp_path, monkeypatch):
+    async def play(town):
+        async def tried(*more, **notes):
+            pod = {"apiVersion": "v1", "kind": "Pod", **live.pod("new", claim="gpus-1")}
+            pod["metadata"]["annotations"] = notes
+            [gang] = (await ask(town, "/explain/whatif", pod, *more))["gangs"]
+            return gang["policy"], gang["members"][0]["node"] in scenarios.nodes_of(town, "first")
+
+        town.submit(towns.Gang("first", "bare", 1, 1))
+        await apply(town, "wide", SPREAD)
+        await asyncio.sleep(3)
+        assert await tried() == ("muster", True)
+        assert await tried(**{names.SCORING_POLICY: "wide"}) == ("wide", False)
+        assert await tried(document("next", SPREAD)) == ("next", False)
+        assert await tried() == ("muster", True)
+        assert scenarios.machine(town).copy().scoring.assignment.named.keys() == {"wide"}
+
+    scenarios.run(tmp_path, monkeypatch, play, THREE)
+
+
+def test_a_log_is_replayed_under_another_policy(tmp_path, monkeypatch):
+    folder, file = tmp_path / "log", tmp_path / "wide.yaml"
+
+    async def play(town):
+        await three_small_and_a_large_one(town)
+        for name in ("small1", "small2", "large"):
+            await asyncio.sleep(100)
+            for pod in town.pods(name):
+                town.delete("pods", pod["metadata"]["name"], grace_s=0)
+        await asyncio.sleep(300)
+        await apply(town, "later", {"appliesTo": {"cluster": True}})
+        town.submit(towns.Gang("last", "bare", 1, 1))
+        await asyncio.sleep(5)
+
+    scenarios.run(tmp_path, monkeypatch, play, THREE, audit_folder=str(folder))
+    file.write_text(yaml.safe_dump(document("wide", SPREAD)))
+
+    code, out, _ = command_line.call("replay", "--audit", folder, "--policy", "muster", "--json")
+    same = json.loads(out)
+    assert (code, same["gangs"], same["differences"], same["before"]["longest_wait_s"]) == (0, 5, [], 0)
+
+    wide = json.loads(command_line.call("replay", "--json", "--policy", file, "--audit", folder)[1])
+    assert [each["gang"].partition("-")[2][:5] for each in wide["differences"]] == ["large", "small", "small", "last-"]
+    assert 200 <= wide["differences"][0]["after"]["wait_s"] <= 215, "until both small ones have ended"
+    assert wide["after"]["stranded_gpus"] > wide["before"]["stranded_gpus"]
+
+    code, out, err = command_line.call("replay", "--audit", folder, "--policy", file, "--seed", 1)
+    assert code == 0 and "tried: wide for the cluster" in out and "default/gang-large" in out
+    assert "ignored: --seed 1" in err
+    file.write_text(yaml.safe_dump(document("wide", {"pod": {}})))
+    code, _, err = command_line.call("replay", "--audit", folder, "--policy", file)
+    assert code == 2 and "field spec.pod: unknown field" in err
