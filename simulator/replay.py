@@ -529,7 +529,8 @@ class Replay:
         self._meter.use(eviction.placement, started, now)
         self._serve(eviction.placement.nodes)
         ran = now - started
-        kept = self.broken.kept_s(max(0.0, ran - self._again_s(row)))
+        worked, ends = max(0.0, ran - self._again_s(row)), eviction.reason is effects.Eviction.TIME_LIMIT
+        kept = worked if ends else self.broken.kept_s(worked)
         reason = eviction.reason.value
         self._evictions[reason] = self._evictions.get(reason, 0) + 1
         self.jobs.run_s[row] += ran
@@ -540,7 +541,8 @@ class Replay:
         self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._stretch[row])
         self.jobs.state[row] = outcomes.State.PENDING
         self._queued_s[row] = now
-        if eviction.reason is effects.Eviction.TIME_LIMIT:  # a live scheduler does not start such a job again either
+        if ends:  # a live scheduler does not start it again either; it counts as a shorter job
+            self.jobs.reference_s[row] -= self._remaining_s[row]
             self.jobs.state[row], self.jobs.end_s[row] = outcomes.State.FINISHED, now
             self._done += 1
             self._forget(row)

@@ -7,7 +7,7 @@ from scheduler.gang import events
 from scheduler.web import server
 from tests.console import browser, large_fleets, pictures
 from tests.placement import fleets
-from tests.support import live
+from tests.support import calendars, live
 from tests.web import given
 
 MARKUP = "<img src=x onerror=document.title='run'>"
@@ -46,6 +46,14 @@ async def test_the_page_follows_gangs_from_their_start_to_their_end(home: live.C
     await page.shows("2 pods on 2 nodes in rack", "#list")
     await page.click("default/train", "#list")
     await page.shows("Ended", "#detail")
+
+
+async def test_the_calendar_lists_reservations(home: live.Cluster, page: browser.Page) -> None:
+    await calendars.reserve(home)
+    await page.shows("Calendar (1)", "#lists")
+    await page.click("Calendar (1)")
+    await page.shows("for tenant vision", "#list")
+    await page.shows("16 GPUs on 2 nodes", "#list")
 
 
 async def test_what_users_write_is_shown_as_text(home: live.Cluster, page: browser.Page) -> None:

@@ -15,7 +15,7 @@ from scheduler.explain import answer_types
 from scheduler.kubectl import tables, views
 from tests.explain import questions
 from tests.kubectl import plugin
-from tests.support import live
+from tests.support import calendars, live
 
 
 @pytest.fixture
@@ -94,6 +94,20 @@ async def test_a_gang_and_a_pod_are_explained(home: live.Cluster, server: str) -
     assert f"it is bound to {nodes['first-1']}" in text and "1 of role" in text
     text = "\n".join(plain(await plugin.call("explain", "pod", "second-0", "-n", "default", "--server", server)))
     assert "1 of 4 nodes" in text and "InsufficientGPUs" in text
+
+
+async def test_the_calendar_is_shown(home: live.Cluster, server: str) -> None:
+    assert plain(await plugin.call("calendar", "--server", server))[0].startswith("No nodes are reserved")
+    await calendars.reserve(home)
+    _, row = plain(await plugin.call("calendar", "--server", server))
+    assert row.split()[:6] == [
+        "vision-week",
+        "Scheduled",
+        "2127-01-11T08:00:00Z",
+        "2127-01-16T08:00:00Z",
+        "vision",
+        "16",
+    ]
 
 
 async def test_top_and_topology_are_shown(home: live.Cluster, server: str) -> None:

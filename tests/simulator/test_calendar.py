@@ -21,11 +21,22 @@ JOBS = "name,submit_s,duration_s,expected_s,gpus\nshort,0,600,900,8\noverruns,1,
 def test_a_replay_follows_the_documents_of_the_live_scheduler(tmp_path):
     (tmp_path / "r.yaml").write_text(WINDOW)
     (tmp_path / "jobs.csv").write_text(JOBS)
-    given = ("replay", tmp_path / "jobs.csv", "--fleet", "4x8", "--runtime", "none", "--reservations", tmp_path / "r.yaml")
+    given = (
+        "replay",
+        tmp_path / "jobs.csv",
+        "--fleet",
+        "80x8",
+        "--runtime",
+        "none",
+        "--reservations",
+        tmp_path / "r.yaml",
+    )
     code, _, said = call(*given)
     assert code == 2 and "add --trace-start" in said
 
-    code, out, said = call(*given, "--trace-start", "2027-01-05", "--time-limit", "2h", "--json", "--out", tmp_path / "out")
+    code, out, said = call(
+        *given, "--trace-start", "2027-01-05", "--time-limit", "2h", "--json", "--out", tmp_path / "out"
+    )
     assert code == 0 and "Reservation late is refused" in said, said
     assert json.loads(out)["evictions"] == {"NodesReserved": 1, "TimeLimitExceeded": 1}
     lines = map(json.loads, (tmp_path / "out/decisions.jsonl").read_text().splitlines())
