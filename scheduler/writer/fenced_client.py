@@ -130,8 +130,8 @@ class FencedClient:
     _gate: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(FLIGHT))
     latest: Latest = field(default=unknown, kw_only=True)
 
-    async def get(self, path: str) -> Any:
-        return await self._ask(lambda: self.api.get(path))
+    async def get(self, path: str, **params: str) -> Any:
+        return await self._ask(lambda: self.api.get(path, **params))
 
     async def get_same(self, path: str, uid: str) -> Any:
         """Read an object in order to change it, with the checks of `same`."""

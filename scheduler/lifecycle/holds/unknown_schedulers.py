@@ -6,6 +6,7 @@ is neither bound nor refused.
 
 import math
 
+from scheduler.cluster import subscriptions
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
@@ -19,8 +20,25 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 KNOWN = ("default-scheduler", names.KUBE_SCHEDULER)
 
-AGAIN_S = 10.0
-"""The pod that tries may be of another gang, whose changes do not wake this one."""
+AGAIN_S = 600.0
+"""A held gang is looked at again after this at the latest; `SIGNS` wakes it sooner."""
+
+
+def _sign(pod: pods.Pod) -> tuple[str, bool] | None:
+    """Return the unknown scheduler of a pod and whether that has answered it; None for a pod that says nothing of one.
+
+    A scheduler may be silent for good reasons about a pod with volumes or a PodGroup.
+    """
+    if pod.scheduler in KNOWN:
+        return None
+    if pod.node or scheduler_signs.is_refused(pod):
+        return pod.scheduler, True
+    is_ready = not pod.gates and (pod.released or not pod.has_devices)
+    return (pod.scheduler, False) if is_ready and not (pod.gone or pod.deleting or pod.volumes or pod.group) else None
+
+
+SIGNS = subscriptions.Topic(of_pod=lambda pod: (sign := _sign(pod)) and (pod.uid, sign), only_unbound=True)
+"""The pod that tries may be of another gang, whose changes would not wake this one."""
 
 
 def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
@@ -28,6 +46,7 @@ def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: Obse
     scheduler = workload.members[0].pod.scheduler
     if not (ignored := ignored_pods(ctx, scheduler)):
         return None
+    ctx.known.subscribe(workload.members[0].pod, SIGNS)
     own, holding = {pod.uid for pod in ctx.members(gang.key)}, ctx.holding(gang)
     probe = min(ignored, key=lambda pod: (pod.uid not in own, pod.created, pod.key))
     if probe.uid not in own and ctx.seconds_until(probe.created, patience.BEHIND_S) > 0:
@@ -39,19 +58,12 @@ def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: Obse
 
 
 def ignored_pods(ctx: Context, scheduler: str) -> list[pods.Pod]:
-    """Return the pods that wait for a scheduler which has not bound or refused any; none for every other scheduler.
-
-    A scheduler may be silent for good reasons about a pod with volumes or a PodGroup.
-    """
+    """Return the pods that wait for a scheduler which has not bound or refused any; none for every other scheduler."""
     if scheduler in KNOWN or ctx.signs.working_since(scheduler, -math.inf) < math.inf:
         return []
-    ignored = []
-    for pod in ctx.stored("pods").values():
-        if pod.scheduler != scheduler:
-            continue
-        if pod.node or scheduler_signs.is_refused(pod):
-            return []
-        is_ready = not pod.gates and (pod.released or not pod.has_devices)
-        if is_ready and not (pod.gone or pod.deleting or pod.volumes or pod.group):
-            ignored.append(pod)
-    return ignored
+    return ctx.known.cached(SIGNS, scheduler, lambda: _ignored(ctx, scheduler))
+
+
+def _ignored(ctx: Context, scheduler: str) -> list[pods.Pod]:
+    own = [pod for pod in ctx.stored("pods").values() if pod.scheduler == scheduler and _sign(pod)]
+    return [] if any(_sign(pod) == (scheduler, True) for pod in own) else own

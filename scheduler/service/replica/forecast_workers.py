@@ -1,12 +1,13 @@
 """A process of its own that looks into the future for the leader, so that the control loop never waits for it.
 
 It gets a copy of the machine and returns when the gangs that wait are expected to start. The fleet is sent only when it has
-changed: at 5,000 nodes that is most of a copy.
+changed, and without the machines that the process has already: at 5,000 nodes these are most of a copy.
 """
 
 import asyncio
 import contextlib
 import copyreg
+import functools
 import io
 import os
 import pickle
@@ -18,6 +19,7 @@ from typing import Any, BinaryIO
 
 from scheduler.forecast import past_gangs, start_times
 from scheduler.gang import decision_machine
+from scheduler.model import nodes
 from scheduler.snapshot import topologies
 
 NICENESS = 10
@@ -63,7 +65,7 @@ class Worker:
         assert self._process.stdin is not None and self._process.stdout is not None
         try:
             for message in (fleet if fleet is not self._sent else None, (machine, past)):
-                content = await asyncio.to_thread(_written, message)
+                content = await asyncio.to_thread(_written, message, self._sent)
                 self._process.stdin.write(len(content).to_bytes(HEAD) + content)
                 await self._process.stdin.drain()
             self._sent = fleet
@@ -99,18 +101,33 @@ def sent() -> topologies.Topology | None:
     return SENT.topology
 
 
-def _written(message: Any) -> bytes:
-    """Write a message; in all but the fleet itself a fleet is only named."""
+def sent_machine(row: int) -> nodes.NodeTopology:
+    """Return a machine of the fleet that this process was sent last."""
+    assert SENT.topology is not None
+    return SENT.topology.nodes[row]
+
+
+def _written(message: Any, before: topologies.Topology | None = None) -> bytes:
+    """Write a message. In a fleet the machines of the one `before` are only named; in all others the whole fleet is."""
     written = io.BytesIO()
     pickler = pickle.Pickler(written, pickle.HIGHEST_PROTOCOL)
     if not isinstance(message, topologies.Topology):
         pickler.dispatch_table = copyreg.dispatch_table | {topologies.Topology: _named}
+    elif before is not None:
+        pickler.dispatch_table = copyreg.dispatch_table | {nodes.NodeTopology: functools.partial(_machine, before)}
     pickler.dump(message)
     return written.getvalue()
 
 
 def _named(_: topologies.Topology) -> tuple[Callable[[], topologies.Topology | None], tuple[()]]:
     return sent, ()
+
+
+def _machine(before: topologies.Topology, machine: nodes.NodeTopology) -> Any:
+    row = before.row.get(machine.name)
+    if row is not None and before.nodes[row] is machine:
+        return sent_machine, (row,)
+    return machine.__reduce_ex__(pickle.HIGHEST_PROTOCOL)
 
 
 def _read(stream: BinaryIO) -> Any:

@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 import structlog
@@ -18,7 +18,13 @@ from scheduler.workloads import replacements, well_known
 from scheduler.writer import devices_free, observers
 
 REST_S = 15.0
-"""Between two forecasts, and before the first of a gang: most start sooner."""
+"""Between two looks whether a forecast is needed, and so before the first of a gang: most start sooner."""
+
+IDLE_SHARE = 0.02
+"""Of a core, for forecasts that only the time has outdated. In a long queue some gang is late in every moment."""
+
+ROUTINE = (events.Occupied, events.Vacated, events.Ending, events.Tick, events.QueueAged)
+"""Come all day with pods that have no GPUs. Without effects they count only through the GPUs that are free, or soon will be."""
 
 QUIET_S = 600.0
 """Between two Events about the start of a gang; its status has each change at once."""
@@ -39,6 +45,12 @@ class Forecasts(observers.Listener):
         What its status has; None where that is of an earlier leader.
     _recorded : dict of gang to (Expected or None, float)
         What its last Event has, and when that was; None once that is taken back.
+    _news : int
+        Counts the events that were not `ROUTINE`.
+    _inputs : hashable
+        What the last forecast rested on.
+    _expires, _affordable_at : float
+        When the time alone outdates it, and from when `IDLE_SHARE` allows another for that reason.
     """
 
     loop: control_loop.ControlLoop
@@ -47,6 +59,11 @@ class Forecasts(observers.Listener):
     earlier: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
     _said: dict[str, start_times.Expected | None] = field(default_factory=dict)
     _recorded: dict[str, tuple[start_times.Expected | None, float]] = field(default_factory=dict)
+
+    _news: int = field(default=0, init=False)
+    _inputs: Hashable = field(default=None, init=False)
+    _expires: float = field(default=0.0, init=False)
+    _affordable_at: float = field(default=0.0, init=False)
 
     def __post_init__(self) -> None:
         now = self.loop.clock()
@@ -57,6 +74,10 @@ class Forecasts(observers.Listener):
         """Learn which gangs come, for how long they run, and whether they start when it was said."""
         self.past.decided(event, follows, self.loop.machine.now)
         self.earlier.decided(event, follows, self.loop.machine.now)
+        if follows or not isinstance(event, ROUTINE):
+            self._news += 1
+        else:  # the CPU and memory that such pods take may matter in the end
+            self._expires = min(self._expires, self.loop.machine.now + QUIET_S)
 
     async def run(self) -> None:
         """Forecast until cancelled."""
@@ -66,25 +87,48 @@ class Forecasts(observers.Listener):
         try:
             while True:
                 await asyncio.sleep(REST_S)
-                await self.renew()
+                await self.renew_if_outdated()
         finally:
             observer.listeners = tuple(each for each in observer.listeners if each is not self)
             await self.worker.close()
 
+    async def renew_if_outdated(self) -> None:
+        """Forecast if something has changed, or a gang has not started by its median."""
+        inputs, began = self._present_inputs(), self.loop.clock()
+        if inputs == self._inputs and began < max(self._expires, self._affordable_at):
+            self._write_news()  # an Event may have waited for `QUIET_S`
+            return
+        self._inputs, self._expires = inputs, math.inf  # now: what changes during the forecast needs another
+        await self.renew()
+        self._expires = min((self._expires, *(start.median for start in self.loop.expected.values())))
+        self._affordable_at = began + (self.loop.clock() - began) / IDLE_SHARE
+
+    def _present_inputs(self) -> Hashable:
+        """Return a value that changes with what a forecast rests on, but for the time."""
+        machine = self.loop.machine
+        if not machine.queue.waiting:
+            return ()
+        waiting = [name for name, entry in machine.queue.waiting.items() if self._still_waits(name, entry.number)]
+        leaving = [holder for holder in self._leaving() if (grant := machine.foreign.taken(holder)) and grant.mask]
+        free = int(machine.snapshot.gpu_free.sum())
+        return self._news, free, frozenset(waiting), frozenset(self._ending()), frozenset(leaving)
+
     async def renew(self) -> None:
         """Forecast once."""
         machine = self.loop.machine
-        if not machine.queue.waiting:
+        ending = self._ending() if machine.queue.waiting else {}
+        if not forecast_grounds.founded(machine, machine.queue.waiting, ending):
             self.loop.expected = {}
             self._write_news()
             return
         asked_at, numbers = self.loop.clock(), {name: entry.number for name, entry in machine.queue.waiting.items()}
-        self.past.ending, self.past.leaving = self._ending(), self._leaving()
+        self.past.ending, self.past.leaving = ending, self._leaving()
         try:
             async with asyncio.timeout(SLOW_S):
                 answer = await self.worker.ask(machine.copy(asked_at), self.past.copy())
         except (TimeoutError, EOFError, OSError) as problem:
             log.warning("no forecast of starts", problem=str(problem) or type(problem).__name__)
+            self._expires = asked_at
             return
         waiting = {name: start for name, start in answer.items() if self._still_waits(name, numbers.get(name))}
         founded = forecast_grounds.founded(machine, waiting, self.past.ending)
