@@ -11,7 +11,17 @@ import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import capacity_search, effects, events, holdings, machine_state, replacements, run_limits, serving
+from scheduler.gang import (
+    capacity_search,
+    effects,
+    events,
+    fleet_changes,
+    holdings,
+    machine_state,
+    replacements,
+    run_limits,
+    serving,
+)
 from scheduler.gang.constraints import (
     faster_placements,
     growing_gangs,
@@ -880,19 +890,19 @@ class Machine(machine_state.MachineState):
         """Move to another fleet: what is still there stays, by node name."""
         before = self.scoring.topology
         self.scoring = compiled.assigned(self.scoring.assignment)
-        self.snapshot = snapshots.empty(compiled.topology)
+        displaced = fleet_changes.carry_over(self, compiled.topology)
         self.queue.forget()
         self._best.clear()
         if self.config.tenants:
             self.count_tenants(before)
         rows = compiled.topology.row
         for devices in (self._failed_gpus, self._tainted):
-            self._renumber(devices, before)
+            self._renumber(devices, before, displaced.nodes)
             devices &= {(n, g) for n, g in devices if n in rows and g < compiled.topology.gpus[rows[n]]}
         self._down = {node: why for node, why in self._down.items() if node in rows}
         self.take_down(self.snapshot, nodes=False)
         broken = []
-        for holding in list(self.held):
+        for holding in displaced.gangs:
             left = holdings.left(holding, before, compiled.topology)
             kept = {} if replacements.hold_all(self.snapshot, tuple(left.values())) else left
             if len(kept) == len(holding.placement.grants):
@@ -900,21 +910,26 @@ class Machine(machine_state.MachineState):
             else:
                 broken.append((holding, kept))
         self.take_down(self.snapshot)
-        self.foreign.move(self.snapshot)
+        self.foreign.move(self.snapshot, displaced.nodes)
         if self.calendar.entries:
             calendars.review(self)
         for holding, kept in broken:  # once all others have what they hold
             self._mend(holding, kept, now)
+        possible = set()
         for entry in self.queue.in_order():
-            never = self.never(entry.gang)
-            if never is not None:
-                self.drop(entry, never)
+            if entry.shape not in possible:
+                if (never := self.never(entry.gang)) is None:
+                    possible.add(entry.shape)
+                else:
+                    self.drop(entry, never)
         return True
 
-    def _renumber(self, devices: set[tuple[str, int]], before: topologies.Topology) -> None:
+    def _renumber(self, devices: set[tuple[str, int]], before: topologies.Topology, changed: set[str]) -> None:
         """Have some GPUs, by node and position, be the same ones in the present fleet."""
         fleet = self.scoring.topology
-        for name in sorted({name for name, _ in devices if name in before.row and name in fleet.row}):
+        for name in sorted(
+            {name for name, _ in devices if name in changed and name in before.row and name in fleet.row}
+        ):
             place = holdings.positions(before.nodes[before.row[name]], fleet.nodes[fleet.row[name]])
             own = {gpu for node, gpu in devices if node == name}
             devices -= {(name, gpu) for gpu in own}

@@ -308,10 +308,13 @@ class ForeignPods:
         for holder in self._in_turn(node):
             self._take(snapshot, holder)
 
-    def move(self, snapshot: snapshots.Snapshot) -> None:
-        """Take everything on the snapshot of another fleet; nothing of it is taken there yet."""
-        short, self.short, self._rows = self.short, set(), dict(snapshot.topology.row)
-        for node in self._by_node:
+    def move(self, snapshot: snapshots.Snapshot, nodes: Collection[str] | None = None) -> None:
+        """Go on in the snapshot of another fleet, in which nothing is taken yet on some `nodes`, or on any.
+
+        Those that are `short` have to be among them.
+        """
+        short, self.short, self._rows = self.short, set(), snapshot.topology.row
+        for node in self._by_node if nodes is None else sorted(self._by_node.keys() & nodes):
             holders = self._in_turn(node)
             for holder in holders if node in short else self._take_together(snapshot, node, holders):
                 self._by_holder[holder] = replace(self._by_holder[holder], taken=None)

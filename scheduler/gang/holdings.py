@@ -2,7 +2,7 @@
 
 import bisect
 import math
-from collections.abc import Iterator
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.model import devices, gangs, nodes
@@ -222,6 +222,17 @@ class Holdings:
         self._leave(name, holding.placement)
         self._by_name[name] = replace(holding, placement=moved)
         self._enter(name, moved)
+
+    def renumber(self, rows: Sequence[int], but: Container[str]) -> None:
+        """Give all gangs but some the rows that their nodes have in another fleet; `rows` has one for each former row."""
+        self._by_node = {}
+        for name, holding in self._by_name.items():
+            grants = holding.placement.grants
+            if name not in but and any(rows[grant.node] != grant.node for grant in grants):
+                grants = tuple([grant.on(rows[grant.node]) for grant in grants])
+                self._by_name[name] = replace(holding, placement=replace(holding.placement, grants=grants))
+            for grant in grants:
+                self._by_node.setdefault(grant.node, {})[name] = None
 
     def _enter(self, name: str, placement: placements.Placement) -> None:
         for node in placement.nodes:

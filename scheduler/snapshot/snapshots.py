@@ -4,7 +4,8 @@ Only this file changes those arrays. Every change is a `Grant` that is taken or 
 back is the identity, and every change stamps its node with a new version, so that caches re-read only what moved.
 """
 
-from dataclasses import dataclass, field
+import operator
+from dataclasses import dataclass, field, fields
 from functools import lru_cache
 
 import numpy as np
@@ -66,9 +67,16 @@ class Grant:
         """Return the milli-GPU that it holds; a memory slice of a partition counts as an eighth of its GPU."""
         return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
 
+    def on(self, node: int) -> "Grant":
+        """Return the same on another row; `replace` is too slow for every pod of the cluster."""
+        return Grant(node, *_HELD(self))
+
     def __str__(self) -> str:
         """Write it as decision logs have had it since 0.1.0: without `resources` if there are none."""
         return repr(self).replace(", resources=()", "")
+
+
+_HELD = operator.attrgetter(*(each.name for each in fields(Grant)[1:]))
 
 
 @dataclass(slots=True, eq=False)
