@@ -5,7 +5,6 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import plugin_resources
 from scheduler.objects import pods
 from scheduler.workloads import identities, interfaces, observed_gangs, outlines, watched_kinds
 
@@ -15,16 +14,6 @@ def watch(
 ) -> watched_kinds.WatchedKind[JsonObject]:
     """Return the watch of such a resource. Without the permission for it, Muster places the pods one by one."""
     return watched_kinds.WatchedKind(group, f"{kind.lower()}s", versions, purpose, kind, spare=True)
-
-
-def asks_for_devices(template: JsonObject) -> bool:
-    """Return whether the pods of an admitted template have claims, or accelerators of a device plugin."""
-    return outlines.gets_claims(template, _Accelerators())
-
-
-class _Accelerators:
-    def __contains__(self, resource: object) -> bool:
-        return plugin_resources.is_accelerator(str(resource))
 
 
 class CustomWorkload(interfaces.WorkloadOperator):
@@ -78,7 +67,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
             parts = self.outline(identity, (), objects)[0].parts
         except outlines.NotYet:
             return True  # the operator has seen its object before Muster has
-        return any(part.slots and not part.optional and asks_for_devices(part.template) for part in parts)
+        return any(part.slots and not part.optional and outlines.has_devices(part.template) for part in parts)
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         """Not after it has scaled all roles with devices to zero."""
@@ -88,7 +77,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
             parts = self.parts(
                 objects.after_admission(stage.namespace, self.described(stage, objects)), stage.where, ()
             )
-            needed = any(part.slots and asks_for_devices(part.template) for part in parts)
+            needed = any(part.slots and outlines.has_devices(part.template) for part in parts)
         except ValueError:
             return True
         return needed or not self.has_device_templates(stage, objects)
@@ -98,4 +87,4 @@ class CustomWorkload(interfaces.WorkloadOperator):
             item = objects.after_admission(identity.namespace, self.described(identity, objects))
         except ValueError:
             return True  # the webhook refuses their pods for their devices
-        return any(map(asks_for_devices, self.templates(item)))
+        return any(map(outlines.has_devices, self.templates(item)))

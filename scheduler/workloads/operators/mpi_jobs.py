@@ -57,7 +57,7 @@ class MPIJob(kubeflow.TrainingJob):
     def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
         """A launcher without devices is not waited for: its Job may pause for minutes before it replaces one."""
         for part in super().parts(item, where, members):
-            counts = part.role != LAUNCHER or custom_workloads.asks_for_devices(part.template)
+            counts = part.role != LAUNCHER or outlines.has_devices(part.template)
             if counts or any(not seat.pod.gone for seat in part.seated):
                 yield part
 

@@ -69,7 +69,7 @@ class RayCluster(custom_workloads.CustomWorkload):
     ) -> tuple[outlines.GangOutline, ...]:
         """A RayJob ends with its head, and a head with devices would move with the gang."""
         [whole] = super().outline(identity, members, objects)
-        head = (part for part in whole.parts if part.role == HEAD and custom_workloads.asks_for_devices(part.template))
+        head = (part for part in whole.parts if part.role == HEAD and outlines.has_devices(part.template))
         return (replace(whole, movable=not (outlines.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
 
     def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
