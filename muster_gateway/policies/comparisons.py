@@ -28,7 +28,7 @@ CLAIMS = "principal.claims"
 ACTIONS = {"toolscall": "call-tool", "calltool": "call-tool", "infer": "infer", "inference": "infer"}
 """By their letters alone, the actions that people mean. MCP's other methods and AuthZEN's actions are any text."""
 
-IDENTITY_FORMS = ("spiffe://", "system:serviceaccount:", api_keys.PREFIX)
+IDENTITY_FORMS = ("spiffe://", "system:serviceaccount:")
 IDENTITY_REMEDY = "write spiffe://..., system:serviceaccount:NAMESPACE:NAME, ISSUER#SUBJECT or api-key:NAME"
 
 _POOL = pydantic.TypeAdapter(policy_documents.PoolName)
@@ -70,9 +70,14 @@ def unknown_claim(name: str, spec: policy_documents.PolicySpec) -> str:
     return f"use one of {', '.join(known)}, or add it to spec.trust.issuers[].claims"
 
 
-def is_identity(text: str, spec: policy_documents.PolicySpec) -> bool:
-    """Return whether a principal can have an id. AuthZEN's callers can send any."""
-    return not text or text.startswith(IDENTITY_FORMS) or "#" in text or bool(spec.trust.gateways)
+def unknown_identity(text: str, spec: policy_documents.PolicySpec) -> str:
+    """Return the remedy if no principal can have an id, else "". AuthZEN's callers can send any."""
+    if not text or spec.trust.gateways:
+        return ""
+    if text.startswith(api_keys.PREFIX):
+        is_known = any(text == f"{api_keys.PREFIX}{key.name}" for key in spec.trust.api_keys)
+        return "" if is_known else "use the name of a key in spec.trust.apiKeys"
+    return "" if text.startswith(IDENTITY_FORMS) or "#" in text else IDENTITY_REMEDY
 
 
 def _nodes(node: cel_pb2.Expr) -> Iterator[cel_pb2.Expr]:
@@ -148,7 +153,7 @@ def _impossible(comparison: _Comparison, spec: policy_documents.PolicySpec) -> s
     if "*" in text and name in (*expressions.REQUEST, "principal.id"):
         return "* is no wildcard here: use startsWith, endsWith or matches"
     if name == "principal.id":
-        return "" if comparison.test != "equals" or is_identity(text, spec) else IDENTITY_REMEDY
+        return unknown_identity(text, spec) if comparison.test == "equals" else ""
     check = _REQUEST_CHECKS.get(name)
     return check(text, comparison.test) if check and text else ""
 

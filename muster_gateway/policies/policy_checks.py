@@ -103,9 +103,8 @@ def _of_tenants(source: document.Document, spec: policy_documents.PolicySpec) ->
     for row, tenant in enumerate(spec.tenants):
         place = ("spec", "tenants", row)
         for index, pattern in enumerate(tenant.principals):
-            if "*" not in pattern and not comparisons.is_identity(pattern, spec):
-                problem = "no principal has such an id"
-                yield source.fault((*place, "principals", index), problem, pattern, comparisons.IDENTITY_REMEDY)
+            if "*" not in pattern and (remedy := comparisons.unknown_identity(pattern, spec)):
+                yield source.fault((*place, "principals", index), "no principal has such an id", pattern, remedy)
         for claim in tenant.claims:
             if remedy := comparisons.unknown_claim(claim, spec):
                 yield source.fault((*place, "claims", claim), f"no principal has the claim {claim}", remedy=remedy)

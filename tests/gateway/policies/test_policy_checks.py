@@ -37,6 +37,7 @@ def faults(rule: str) -> list[str]:
         ('principal.kind == "ServiceAccount"', '"service-account"'),
         ('principal.evidence == "jwt"', '"jwt-svid"'),
         ('principal.id == "ada@example.org"', "ISSUER#SUBJECT"),
+        ('principal.id == "api-key:slaes"', "spec.trust.apiKeys"),
         ('principal.id == "spiffe://example.org/**"', "no wildcard"),
         ('request.pool == "chat"', "NAMESPACE/NAME"),
         ('principal.actors.exists(a, a != "" && request.method == "delete")', '"DELETE"'),

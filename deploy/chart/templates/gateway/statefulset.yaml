@@ -82,6 +82,10 @@ spec:
             {{- range $number := until (int .Values.gateway.workers) }}
             - {name: worker-{{ $number }}, containerPort: {{ add 9460 $number }}}
             {{- end }}
+          # Gateways go on asking a terminating pod until they have read the Service's endpoints again.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 10}
           livenessProbe:
             httpGet: {path: /healthz, port: operations}
             periodSeconds: 10
