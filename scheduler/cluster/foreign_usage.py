@@ -8,7 +8,7 @@ import functools
 import itertools
 import operator
 from collections import Counter
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -97,6 +97,18 @@ class ForeignUsage:
         yield from self._there(name, node, use, waits=waits, yields=yields, member_of=member_of)
         if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
             yield from self._gone(stand_in)
+
+    def forget(self) -> None:
+        """Free what was reported to a machine that has ended."""
+        for table in (self.reported, self._by_kind, self.ending, self.stuck):
+            table.clear()
+
+    def inherit(self, group: Sequence[events.Occupied]) -> events.Occupied:
+        """Return one event for pods that were reported to another machine, and differ only in holder and node."""
+        holders = [each.holder for each in group]
+        self.reported.update(zip(holders, group, strict=True))
+        self._by_kind.setdefault("pod", {}).update(dict.fromkeys(holders))
+        return replace(group[0], also_there=tuple([(each.holder, each.node) for each in group[1:]]))
 
     def ended(self, uids: Iterable[str]) -> Iterator[events.Event]:
         """Yield one event for all of some pods that held anything."""

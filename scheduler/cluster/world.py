@@ -302,6 +302,17 @@ class World:
         self.gangs.served(kind)
         self.wake.set()
 
+    def rewind(self, uncounted: dict[str, pods.Pod]) -> None:
+        """Have everything count as changed again, as after the first lists, for a new loop; of the pods only some, by UID."""
+        self.moved_pods = uncounted
+        self.moved_claims = {claim.uid: claim for claim in self.store["claims"].values()}
+        self.moved_pools = set(self.on_pool)
+        self.unsettled, self.unreleased = set(self.standalone), set()
+        self.devices_changed = self.fleet_changed = self.foreign_changed = True
+        self.mounted.touch_all()
+        self.gangs.starting.clear()
+        self.gangs.dirty = {gang.key: gang for gang in self.gangs.heeded()}
+
     def count_largest_sums(self) -> None:
         """Have pods that are resized count as from Kubernetes 1.37 on; before the mirror runs."""
         read = functools.partial(pods.read, largest_sum=True)

@@ -19,3 +19,8 @@ def settle() -> None:
     gc.unfreeze()
     gc.collect()
     gc.freeze()
+
+
+def freeze() -> None:
+    """Do as `settle` without a collection, which takes seconds in a full cluster; garbage stays until the next `settle`."""
+    gc.freeze()

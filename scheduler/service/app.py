@@ -1,8 +1,7 @@
 """The running scheduler: one server, one mirror, and a loop that leads while it holds the Lease.
 
 A replica that does not lead follows the cluster too and answers the extender and the webhook, but plans and writes
-nothing. When it begins to lead it forgets what it knows and reads everything anew, so that what its predecessor wrote
-last is surely seen.
+nothing. When it begins to lead it keeps its mirror, once that has proved to have what its predecessor wrote last.
 """
 
 import asyncio
@@ -71,6 +70,7 @@ class Scheduler:
     connect: side_threads.Connect | None = field(default=None, kw_only=True)
     _answers: extender_answers.ExtenderAnswers = field(init=False)
     _latest: fenced_client.Latest = field(init=False)
+    _standby: control_loop.ControlLoop | None = field(default=None, init=False)
     _mounted: files.Files = field(init=False)
 
     def __post_init__(self) -> None:
@@ -140,7 +140,8 @@ class Scheduler:
             await loop.catch_up()
 
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
-        """Follow the cluster from a fresh read until cancelled, or the term is over; plan and write in a term above 0."""
+        """Follow the cluster until cancelled, or the term is over; plan and write in a term above 0."""
+        standby, self._standby = self._standby, None
         observer = self._observer() if number else observers.Observer()
         term = terms.Term(
             self.config,
@@ -152,6 +153,7 @@ class Scheduler:
             self.meters.work.unlogged,
             latest=self._latest,
             mounted=self._mounted,
+            standby=standby,
         )
         term.known.listeners.append(lambda change: self._answers.changed(term.known, change))
         term.known.store.heard = self.meters.watches.heard
@@ -161,7 +163,12 @@ class Scheduler:
             self.live = True
             self.leading = number > 0
             self._answers.reset()
-            heap.settle()  # only now is all that the term before knew garbage
+            self._standby = None if number else loop
+            if standby is None:
+                heap.settle()  # only now is all that the term before knew garbage
+            else:
+                standby.retire()
+                heap.freeze()
             self.ready.set()
             try:
                 await term.over.wait()  # unless this term is cancelled before, or a part of it fails

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from scheduler.cluster import fleet, foreign_usage, mirror, world
 from scheduler.documents import in_force
 from scheduler.forecast import start_times
-from scheduler.gang import decision_machine, events, queue_config, run_times
+from scheduler.gang import decision_machine, events, foreign_pods, queue_config, run_times
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.lifecycle import (
     gang_registry,
@@ -38,6 +38,7 @@ from scheduler.service.loop import (
     gang_updates,
     podless_groups,
     reservation_requests,
+    standbys,
     usage_updates,
     verifiers,
 )
@@ -90,6 +91,8 @@ class ControlLoop:
         Makes the machine from the first compiled fleet, or a journal around it.
     leads : bool
         False for a replica that stands by: it counts everything as foreign, and plans nothing.
+    counted : ForeignUsage, optional
+        Of the standby's loop that has had `known` until now; dropped when this loop has begun.
 
     Attributes
     ----------
@@ -114,10 +117,12 @@ class ControlLoop:
     turns: int = 0
     expected: dict[str, start_times.Expected] = field(default_factory=dict)
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
+    counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
     _gangs: gang_updates.GangSync = field(init=False)
+    _preparation: standbys.Preparation = field(init=False)
     _closed: unschedulable_nodes.UnschedulableNodes = field(init=False)
     _podless: podless_groups.PodlessGroups = field(init=False)
     _reservations: reservation_requests.ReservationRequests = field(init=False)
@@ -171,6 +176,7 @@ class ControlLoop:
             raise
 
     def _beginning(self, runs: tuple[run_times.KnownRuns, ...]) -> Iterator[None]:
+        plain, self.counted = standbys.take_over(self.known, self.counted) if self.counted else [], None
         self._assemble()
         if isinstance(self.journal, journals.Journal):
             self.journal.begin()
@@ -182,10 +188,20 @@ class ControlLoop:
         self.documents.update(self, now)
         if self.leads:
             self._gangs.adopt_running(now)
+        yield from standbys.count_plain(self.core, plain, now)
         yield from self._usage.count_crowd(now)
         self._usage.update_foreign_usage(now)
         self._usage.update_taints(now)
         self.core.run(pending_followers.reserve_again(self.core, now), now)
+
+    async def taken_in(self) -> None:
+        """Wait until all gangs that were there at the start have been reconciled."""
+        await self._gangs.intake.done.wait()
+
+    def retire(self) -> None:
+        """Free most of the memory of a loop that has ended. Its parts refer to each other, and `heap` hides such garbage."""
+        self.machine.foreign = foreign_pods.ForeignPods()
+        self.foreign.forget()
 
     async def run(self) -> None:
         """Take turns until cancelled."""
@@ -217,12 +233,17 @@ class ControlLoop:
         self._usage.update_conflicts(now)
         if self.leads:
             self.core.run(self._closed.step(now), now)
-            self._reservations.take(now)
+            if self._gangs.intake.is_under_way:  # what Kueue asks for now comes after the gangs that have waited
+                self.known.wake.set()
+            else:
+                self._reservations.take(now)
             while self._evictions:
                 self.core.decide(self._evictions.pop(0), now)
             self._update_overdue(now)
             self._gangs.update_gangs(now)
             self.core.budgets.update(now)
+        else:
+            self._preparation.step(now)
         self._tick(now)
         if self.leads:
             self._reservations.answer(now)
@@ -325,7 +346,7 @@ class ControlLoop:
         core.signs = scheduler_signs.SchedulerSigns(self.clock, settings.bind_s)
         core.patience = patience.Patience(settings.bind_s, PATIENCE_S, RESPAWN_S, self.machine.config.reservation_s)
         self.known.listeners += (core.budgets.take, core.priorities.take, core.signs.take)
-        self._gangs = gang_updates.GangSync(core)
+        self._gangs, self._preparation = gang_updates.GangSync(core), standbys.Preparation(core)
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._podless = podless_groups.PodlessGroups(self.known, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
@@ -346,11 +367,13 @@ class ControlLoop:
 
     async def _sleep(self) -> None:
         """Wait for a change, or for the next thing that is due."""
-        if self.leads and self.known.gangs.dirty:  # marked in the last turn, after it had looked at gangs
+        # Marked in the last turn after it had looked at gangs, or postponed by it.
+        if self.leads and (self.known.gangs.dirty or self._gangs.intake.is_under_way):
             self.known.wake.set()
         search = self.rooms.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
+        due = due if self.leads else min(due, self._preparation.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):

@@ -10,7 +10,7 @@ from scheduler.lifecycle.phases import gang_ends, incomplete_gangs, inherited_cl
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages, unplanned_devices
 from scheduler.objects import pods
-from scheduler.service.loop import decisions, executors
+from scheduler.service.loop import decisions, executors, intakes
 from scheduler.workloads import identities, observed_gangs, operators, outlines
 from scheduler.workloads.groups import batch_pod_groups
 from scheduler.writer import kubernetes_events
@@ -31,6 +31,7 @@ class GangSync:
     """
 
     core: decisions.Decisions
+    intake: intakes.Intake = field(default_factory=intakes.Intake, init=False)
     _late: late_writes.LateWrites = field(default_factory=late_writes.LateWrites)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
@@ -87,7 +88,8 @@ class GangSync:
             core.run(
                 running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now
             )  # before its preemptors
-        for identity in sorted(changed.values(), key=lambda identity: turn[identity.key]):
+        placed = {key: (identity, intakes.Position(*turn[key])) for key, identity in changed.items()}
+        for identity in self.intake.next_gangs(placed, core.machine.queue.waiting):
             core.budgets.update(now)  # the gang before may have preempted others
             self._reconcile(identity, now)
         core.run(self._inherited.count(), now)

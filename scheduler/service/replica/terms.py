@@ -1,10 +1,10 @@
-"""One term of a replica: it reads the cluster anew, finishes what its predecessor began, and runs the control loop."""
+"""One term of a replica: it reads the cluster or catches up, finishes what its predecessor began, and runs the control loop."""
 
 import asyncio
 import contextlib
 import datetime
 import re
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -12,7 +12,7 @@ from typing import Any
 import structlog
 
 from scheduler import policies
-from scheduler.cluster import fleet, node_domains, world
+from scheduler.cluster import fleet, mirror, node_domains, world
 from scheduler.common.apiserver import client, errors
 from scheduler.documents import files, in_force, statuses
 from scheduler.documents.kinds import fabric, quotas, scoring
@@ -60,6 +60,8 @@ class Term:
         Asks whether no leader has come after this one.
     mounted : Files, optional
         The files of documents, as earlier terms of this process have read them.
+    standby : ControlLoop, optional
+        The loop of the term before, in which this replica stood by. This term goes on with its mirror.
     """
 
     config: Config
@@ -73,11 +75,12 @@ class Term:
     over: asyncio.Event = field(default_factory=asyncio.Event)
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
+    standby: control_loop.ControlLoop | None = field(default=None, kw_only=True)
     documents: in_force.Documents = field(init=False)
 
     def __post_init__(self) -> None:
-        self.known = world.World(self.api, self._options())
-        self.known.listeners.append(self.observer.changed)
+        self.known = self.standby.known if self.standby else world.World(self.api, self._options())
+        self.known.listeners = [self.observer.changed]
         self.documents = in_force.Documents(self.mounted or files.Files.of(dict(self.config)))
         self.documents.watch(self.known)
 
@@ -97,6 +100,7 @@ class Term:
             latest=self.latest,
             uuids=lambda claim: self.known.live.uuids(claim.uid, claim.rows),
             obstacle=lambda plan: devices_free.taken_meanwhile(self.known, plan),
+            caught_up=self._caught_up if self.standby else None,
         )
         if self.number:
             await self._recover(writer)
@@ -107,6 +111,14 @@ class Term:
             await self.known.store.wait_synced(self.config.sync_s)
             async with self._controlled(writer) as loop:
                 yield loop
+
+    async def _caught_up(self) -> mirror.Mirror:
+        """Return the standby's mirror once it has all that was written until now."""
+        store = self.known.store
+        store.invalidate()
+        async with _running(store.run(), "mirror"):
+            await store.wait_synced(self.config.sync_s)
+        return store
 
     async def _recover(self, writer: plan_writer.PlanWriter) -> None:
         """Finish what the leader before began.
@@ -150,6 +162,7 @@ class Term:
             self.known, gang_views.GangView(self.known), self._settings(), make, executor, leads=self.number > 0
         )
         planner.loop, loop.documents = loop, self.documents
+        loop.counted = self.standby.foreign if self.standby else None
         await loop.begin_in_steps(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
         if self.number:
             planner.listen(check)
@@ -162,10 +175,10 @@ class Term:
             if self.number:
                 tasks.append(group.create_task(check.run(), name="kueue"))
                 tasks.append(group.create_task(statuses.keep(hasty, loop, self.documents), name="document statuses"))
-                tasks.append(group.create_task(lost_records.keep(loop), name="lost records"))
+                tasks.append(group.create_task(_after_intake(loop, lost_records.keep), name="lost records"))
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times"))
-                tasks.append(group.create_task(forecasts.Forecasts(loop).run(), name="forecasts"))
+                tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
                 missed = missed_pods.MissedPods(self.known, loop.request_eviction)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
@@ -242,6 +255,18 @@ class Term:
         """Return the config of a class as the API has it."""
         device_class = self.known.store["classes"].get(("", name))
         return None if device_class is None else {"spec": {"config": list(device_class.config)}}
+
+
+async def _after_intake(
+    loop: control_loop.ControlLoop, job: Callable[[control_loop.ControlLoop], Awaitable[None]]
+) -> None:
+    """Run a job that would take a gang which the start has postponed for one that has ended, or is new."""
+    await loop.taken_in()
+    await job(loop)
+
+
+async def _forecast(loop: control_loop.ControlLoop) -> None:
+    await forecasts.Forecasts(loop).run()
 
 
 @contextlib.asynccontextmanager

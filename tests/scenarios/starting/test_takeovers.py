@@ -1,0 +1,237 @@
+"""A standby leads without reading the cluster again, and a start serves the head of a long queue first."""
+
+import asyncio
+import contextlib
+from collections import Counter
+
+import pytest
+
+from scheduler.cluster import mirror
+from scheduler.common.apiserver import client, paths, watch
+from scheduler.model import names
+from scheduler.record import journals, replays
+from scheduler.service import app, config
+from scheduler.service.loop import intakes
+from scheduler.writer import claim_writer
+from tests.support import live
+
+PODS = paths.of("v1", "pods", "default")
+
+
+class Replica:
+    """A scheduler with a client of its own, whose requests are counted and whose watches of some resources may lag."""
+
+    def __init__(self, home, api):
+        self.api, self.requests, self.lagging, self.lagging_after_writes = api, [], set(), set()
+        settings = config.Config(port=0, host="127.0.0.1", audit_folder=str(home.folder / "audit"))
+        self.scheduler = app.Scheduler(settings, api, "second")
+        send = api._send
+
+        async def counted(method, path, body, content, params):
+            whole_list = params is not None and params.get("limit") == str(client.PAGE)
+            if "/leases" not in path:
+                self.requests.append(("LIST" if whole_list else method, path))
+                self.lagging |= self.lagging_after_writes if method != "GET" else set()
+            return await send(method, path, body, content, params)
+
+        api._send = counted
+
+    def writes(self):
+        return [(verb, path) for verb, path in self.requests if verb not in ("GET", "LIST")]
+
+    def lists(self):
+        return {path.rpartition("/")[2] for verb, path in self.requests if verb == "LIST"}
+
+
+@pytest.fixture
+async def home(tmp_path, monkeypatch):
+    monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.5})
+    monkeypatch.setattr(mirror, "FEW", 0)  # every kind that has objects counts as too large for a list
+    async with live.cluster(tmp_path) as home:
+        await home.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
+        await home.start(leader_elect=True)
+        await until(home, lambda: home.scheduler.leading)
+        yield home
+
+
+@contextlib.asynccontextmanager
+async def second(home, monkeypatch):
+    """Run another replica, from when it answers."""
+    async with await client.Client.connect(home.kubeconfig) as api:
+        replica, changes = Replica(home, api), watch._changes
+
+        async def lagging(through, path, *more):
+            async with contextlib.aclosing(changes(through, path, *more)) as events:
+                async for each in events:
+                    while through is api and path.rpartition("/")[2] in replica.lagging:
+                        await asyncio.sleep(0.1)
+                    yield each
+
+        monkeypatch.setattr(watch, "_changes", lagging)
+        task = asyncio.create_task(replica.scheduler.run())
+        try:
+            await until(home, lambda: task.done() or replica.scheduler.live)
+            yield replica
+        finally:
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+
+async def until(home, holds):
+    async def ask():
+        return holds()
+
+    await home.until(ask)
+
+
+async def gang(home, name, size, claim="eight", priority=0):
+    members = [live.pod(f"{name}-{rank}", name, size, claim) for rank in range(size)]
+    if priority:
+        for pod in members:
+            pod["spec"]["priority"] = priority
+    await home.create(*members)
+    return [pod["metadata"]["name"] for pod in members]
+
+
+async def plain_pod(home, name, node, cpu="1", **metadata):
+    container = {"name": "main", "image": "test", "resources": {"requests": {"cpu": cpu}}}
+    spec = {"containers": [container], "nodeName": node}
+    await home.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **metadata}, "spec": spec})
+
+
+def queued(machine):
+    return [entry.gang.name for entry in machine.queue.in_order()]
+
+
+def state(loop):
+    """Return all that the next decisions depend on."""
+    machine, snapshot = loop.machine, loop.machine.snapshot
+    free = snapshot.gpu_free, snapshot.cpu_free, snapshot.memory_free, snapshot.pods_free, snapshot.up
+    return {
+        "free": [array.tolist() for array in free],
+        "held": {holding.gang.name: (holding.gang, holding.placement.grants) for holding in machine.held},
+        "queue": [(entry.gang, entry.number) for entry in machine.queue.in_order()],
+        "reported": dict(loop.foreign.reported),
+        "taken": {holder: machine.foreign.taken(holder) for holder in machine.foreign._by_holder},
+        "foreign": (machine.foreign.ending.copy(), dict(machine.foreign.members), machine.foreign.least),
+        "gangs": {key: (each.state, each.status.message) for key, each in loop.tracked.items()},
+        "mirror": {kind: dict(loop.known.store[kind]) for kind in ("nodes", "pods", "claims", "slices")},
+    }
+
+
+@pytest.mark.parametrize("lagging", [("pods",), ("resourceclaims",), ("pods", "resourceclaims")], ids="+".join)
+async def test_a_new_leader_decides_nothing_while_a_watch_lags(home, monkeypatch, lagging):
+    await home.bound(*await gang(home, "old", 1))
+    late = [live.pod(f"late-{rank}", "late", 3) for rank in range(3)]
+    async with second(home, monkeypatch) as standby:
+        await home.create(*late[:2])
+        await asyncio.sleep(2)
+        standby.lagging.update(lagging)
+        await home.bound(*await gang(home, "unseen", 3))
+        await home.create(late[2])
+        await asyncio.sleep(2)
+        before = await home.claims()
+        await home.stop()
+        standby.requests.clear()
+        await asyncio.sleep(10)
+        assert "gangplacements" in standby.lists(), "it has the Lease"
+        assert not standby.scheduler.leading and not standby.writes()
+        standby.lagging.clear()
+        await until(home, lambda: standby.scheduler.leading)
+        await asyncio.sleep(2)
+        machine = standby.scheduler.loop.machine
+        assert {holding.gang.name for holding in machine.held} == {"default/gang-old", "default/gang-unseen"}
+        assert queued(machine) == ["default/gang-late"] and await home.claims() == before
+        assert standby.lists().isdisjoint({"pods", "resourceclaims", "nodes", "resourceslices"})
+
+
+async def test_a_plan_that_was_half_written_is_finished_and_seen_before_the_first_decision(home, monkeypatch):
+    await home.bound(*await gang(home, "old", 1))
+    async with second(home, monkeypatch) as standby:
+        with monkeypatch.context() as paused:
+            paused.setattr(claim_writer.ClaimWriter, "allocate_all", lambda *_, **__: asyncio.Event().wait())
+            members = await gang(home, "half", 3)
+            await asyncio.sleep(2)
+            await gang(home, "rival", 3, priority=10)
+            await asyncio.sleep(2)
+            plan = (await home.placement("gang-half"))["spec"]["plan"]
+            assert list(await home.claims()) == ["old-0"]
+            standby.lagging_after_writes.add("resourceclaims")
+            await home.stop()
+        await asyncio.sleep(5)
+        assert len(await home.claims()) == 4 and not standby.scheduler.leading
+        standby.lagging_after_writes.clear()
+        standby.lagging.clear()
+        await until(home, lambda: standby.scheduler.leading)
+        assert await home.bound(*members) == {pod["name"]: pod["node"] for pod in plan["pods"]}
+        await asyncio.sleep(2)
+        assert queued(standby.scheduler.loop.machine) == ["default/gang-rival"]
+        assert standby.scheduler.loop.machine.decisions == 0
+
+
+async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home, monkeypatch):
+    nodes = sorted(name for _, name in home.server.store.of("nodes"))
+    for number in range(20):
+        await plain_pod(home, f"web-{number}", nodes[number % 4])
+    await plain_pod(home, "huge", nodes[3], cpu="50")
+    await plain_pod(home, "slow", nodes[0], finalizers=["test/stays"])
+    ends = await gang(home, "ends", 1)
+    await home.bound(*ends, *await gang(home, "runs", 2, "four"))
+    async with second(home, monkeypatch) as standby:
+        await home.bound(*await gang(home, "later", 1))
+        await plain_pod(home, "member", nodes[1], annotations={names.GANG_NAME: "helpers", names.GANG_SIZE: "1"})
+        await gang(home, "waits", 4)
+        await gang(home, "first", 4, priority=10)
+        await home.create(live.pod("short-0", "short", 2))
+        for name in (*ends, "web-0"):
+            await home.api.delete(f"{PODS}/{name}", grace_s=0)
+        await home.api.delete(f"{PODS}/slow", grace_s=3600)
+        await home.api.patch(f"/api/v1/nodes/{nodes[2]}", {"spec": {"unschedulable": True}})
+        await asyncio.sleep(5)
+        known = standby.scheduler.loop.known
+        assert {"default/gang-runs", "default/gang-waits"} <= known.gangs.derived.keys() and not known.gangs.dirty
+        standby.lagging.add("pods")
+        await home.api.delete(f"{PODS}/web-1", grace_s=0)
+        await home.api.patch(f"{PODS}/web-2/status", {"status": {"phase": "Succeeded"}})
+        await plain_pod(home, "web-1", nodes[3], cpu="2")
+        assert not standby.writes()
+        await home.stop()
+        await asyncio.sleep(1)
+        standby.lagging.clear()
+        await until(home, lambda: standby.scheduler.leading)
+        await asyncio.sleep(2)
+        assert standby.scheduler.loop.known is known
+        warm = state(standby.scheduler.loop)
+    await home.start()
+    await asyncio.sleep(2)
+    assert warm == state(home.scheduler.loop)
+    assert len(warm["held"]) == len(warm["queue"]) == 2 and len(warm["reported"]) > 20
+    [term] = journals.terms(home.folder / "audit")
+    assert replays.replay(home.folder / "audit", term).difference is None
+
+
+async def test_a_start_serves_the_true_head_first_and_leaves_true_statuses_alone(home, monkeypatch):
+    monkeypatch.setattr(intakes, "AT_ONCE", 2)
+    running = await gang(home, "runs", 4)
+    await home.bound(*running)
+    queue = [f"default/gang-w{number}" for number in range(12, 0, -1)]  # against the order of lists
+    for key in queue:
+        await gang(home, key.removeprefix("default/gang-"), 4)
+        await asyncio.sleep(0.2)
+    await gang(home, "y", 4, priority=10)
+    await asyncio.sleep(10)
+    assert queued(home.scheduler.loop.machine) == ["default/gang-y", *queue]
+    await home.stop()
+    for name in running:
+        await home.api.delete(f"{PODS}/{name}", grace_s=0)
+    await asyncio.sleep(2)
+    taken_in, turn = [], intakes.Intake.next_gangs
+    monkeypatch.setattr(intakes.Intake, "next_gangs", lambda *args: taken_in.append(turn(*args)) or taken_in[-1])
+    async with second(home, monkeypatch) as leader:
+        await home.bound(*(f"y-{rank}" for rank in range(4)))
+        await asyncio.sleep(2)
+        assert [each.key for each in taken_in[0]] == ["default/gang-y", queue[0]]
+        assert queued(leader.scheduler.loop.machine) == queue
+        written = Counter(path.partition("gangplacements/")[2].partition("/")[0] for _, path in leader.writes())
+        assert written["gang-y"] and not any(written[key.removeprefix("default/")] for key in queue)
