@@ -15,7 +15,7 @@ from simulator import whole_files
 from simulator.packing_study import studies
 from simulator.report import sheet, tables
 from tests.bench import assess, core, figure, forecasts, gangs, host, openb, room
-from tests.bench.cluster import churn, full_clusters, live, stock
+from tests.bench.cluster import churn, full_clusters, live, node_changes, stock
 from tests.bench.gateway import hooks
 from tests.bench.node import driver
 from tests.bench.queues import waits
@@ -106,7 +106,8 @@ def run_stock(version: str, nodes: str | None, check: bool) -> None:
 def run_full(nodes: str, check: bool) -> None:
     """Take start, memory and long steps of the scheduler on a cluster with 30 pods for each node."""
     [fleet] = (fleet for fleet in stock.FLEETS if nodes == str(len(fleet)))
-    finish("full", list(progress(figure.take("full", full_clusters.measurements(fleet)))), check)
+    measurements = itertools.chain(full_clusters.measurements(fleet), node_changes.measurements(fleet))
+    finish("full", list(progress(figure.take("full", measurements))), check)
 
 
 @bench.command("assess")

@@ -5,7 +5,6 @@ Times are the processor's. A step is what runs between two answers to probes.
 
 import asyncio
 import contextlib
-import copy
 import functools
 import gc
 import time
@@ -16,18 +15,17 @@ import psutil
 
 from scheduler.cluster import world
 from scheduler.common.apiserver import paths, watch
-from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.loop import control_loop
 from tests.bench import figure
 from tests.bench.cluster import still
-from tests.testbed.fleet import nodes, presets
+from tests.testbed.fleet import presets
 
 OTHER_PODS, DAEMONS, ENDING = 29, 10, 200
 FREE_NODES, GANG_PODS = 32, 8
 KINDS = {kind.name: kind for kind in world.KINDS}
-FIGURES = ("start", "longest step of the start", "memory", "memory at a takeover", "a node comes", "200 pods end")
+FIGURES = ("start", "longest step of the start", "memory", "memory at a takeover", "200 pods end")
 
 
 def filled(fleet: presets.Fleet) -> still.Cluster:
@@ -101,13 +99,10 @@ async def _take(cluster: still.Cluster) -> tuple[float, ...]:
     started = time.process_time() - began, gauges.step_s, alone_mib, gauges.mib
     loop = scheduler.loop
     assert loop is not None and loop.machine.queue.waiting and len(loop.machine.held)
-    node: JsonDict = copy.deepcopy(cluster.items[nodes.NODES][0])
-    node["metadata"] |= {"name": "a-new-node", "uid": "a-new-node"}
     ended_s = _turn_s(loop, "pods", [watch.Deleted(pod) for pod in cluster.items[still.PODS][-ENDING:]])
-    came_s = _turn_s(loop, "nodes", [watch.Changed(node)])
     gauging.cancel()
     leading.cancel()
-    return *started, came_s, ended_s
+    return *started, ended_s
 
 
 def measurements(fleet: presets.Fleet) -> Iterator[tuple[str, figure.Measurement]]:

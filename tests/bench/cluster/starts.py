@@ -43,7 +43,9 @@ class RecordTable(still.Table):
         if path.endswith("/events"):
             return b"{}"
         if method == "GET" and path in self.items:
-            return b'{"metadata": {"resourceVersion": "1"}}'
+            first, others = self.items[path][:1], len(self.items[path]) - 1
+            more = {"continue": "more", "remainingItemCount": others} if others > 0 else {}
+            return orjson.dumps({"metadata": {"resourceVersion": "1", **more}, "items": first})
         if names.PLURAL not in path:
             raise errors.ApiError(403, "Forbidden", f"{method} {path}: only GangPlacements are written here")
         sent = orjson.loads(body or b"{}")
