@@ -288,8 +288,10 @@ class Machine(machine_state.MachineState):
                 return self._check_limits(now) | self._wake(now)
 
     def _occupy(self, event: events.Occupied) -> bool:
-        free = False
-        for holder, node in ((event.holder, event.node), *event.also_there):
+        free, places = False, [(event.holder, event.node), *event.also_there]
+        if event.waits is None and not (event.device_taints or event.profile or event.member_of):
+            places = self.foreign.put_running(self.snapshot, places, event.use, event.yields)
+        for holder, node in places:
             free |= self.foreign.put(self.snapshot, holder, node, event.use, event.device_taints, event.waits)
             self.foreign.rank(holder, event.yields)
             self.foreign.narrow(holder, event.profile)

@@ -5,6 +5,7 @@ what is left, until it is free.
 """
 
 import functools
+import itertools
 import math
 import operator
 from collections import Counter
@@ -128,6 +129,34 @@ class ForeignPods:
         if ending:
             self.ending.add(holder)
         return free
+
+    def put_running(
+        self, snapshot: snapshots.Snapshot, places: Sequence[tuple[str, str]], use: snapshots.Grant, yields: int | None
+    ) -> list[tuple[str, str]]:
+        """Do as `put` and `rank` for many new pods that run and hold the same; return the holders and nodes that are left.
+
+        Only nodes on which the order does not matter are served: all of these pods fit, and none waits there.
+        """
+        if len(places) < bulk.FEW or not _is_plain(use) or use.node or min(use.cpu_milli, use.memory_mib, use.pods) < 0:
+            return list(places)
+        holders = {holder for holder, _ in places}
+        if len(holders) < len(places) or not self._by_holder.keys().isdisjoint(holders):
+            return list(places)
+        rows, busy = snapshot.topology.row, {self._by_holder[holder].node for holder in self.waiting}
+        self._rows = self._rows or rows
+        counts = Counter(node for _, node in places)
+        nodes = [node for node in counts if node not in busy and self._rows.get(node, -1) == rows.get(node)]
+        fits = bulk.hold_copies(snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes])
+        served = {node: ForeignPod(node, use, use, (), None, yields) for node in itertools.compress(nodes, fits)}
+        left = []
+        for holder, node in places:
+            if (pod := served.get(node)) is None:
+                left.append((holder, node))
+            else:
+                self._by_holder[holder] = pod
+                self._by_node.setdefault(node, {})[holder] = None
+        self._count(yields, len(places) - len(left))
+        return left
 
     def rank(self, holder: str, yields: int | None) -> None:
         """Note the priority of a holder that kube-scheduler may preempt for higher-priority pods, None for one that stays."""

@@ -105,6 +105,27 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
     return after
 
 
+def hold_copies(
+    snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], counts: Sequence[int]
+) -> list[bool]:
+    """Take the CPU, memory and pod slots of a grant so often on each of some distinct nodes; return where all were free.
+
+    The other nodes stay as they are.
+    """
+    rows, times = np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64)
+    amounts = (
+        (snapshot.cpu_free, grant.cpu_milli),
+        (snapshot.memory_free, grant.memory_mib),
+        (snapshot.pods_free, grant.pods),
+    )
+    fits = np.logical_and.reduce([free[rows] >= times * amount for free, amount in amounts])
+    for free, amount in amounts:
+        free[rows[fits]] -= times[fits] * amount
+    snapshot.version += 1
+    snapshot.changed[rows[fits]] = snapshot.version
+    return list(fits.tolist())
+
+
 def _plain(grants: Sequence[snapshots.Grant]) -> bool:
     """Return whether columns are worth while: many grants, of whole GPUs only."""
     return len(grants) >= FEW and all(map(_is_plain, grants))

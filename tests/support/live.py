@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
@@ -82,6 +83,7 @@ def checked(turn: Callable[[control_loop.ControlLoop], None]) -> Callable[[contr
     """
     moments: deque[tuple[int, float]] = deque(maxlen=SPIN)
 
+    @functools.wraps(turn)
     def both(loop: control_loop.ControlLoop) -> None:
         turn(loop)
         loop.check()
@@ -100,6 +102,7 @@ def compared(reuse: Callable[..., derivations.Derivation | None]) -> Callable[..
             (stage, stage.gang and [getattr(stage.gang, each.name) for each in fields(stage.gang)]) for stage in stages
         ]
 
+    @functools.wraps(reuse)
     def both(before: Any, identity: Any, members: Any, lookups: Any) -> derivations.Derivation | None:
         reused = reuse(before, identity, members, lookups)
         if reused is not None:

@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
+import inspect
 import tempfile
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any
+from unittest import mock
 
 import orjson
 
@@ -13,6 +15,8 @@ from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from scheduler.service import app, config
+from scheduler.service.loop import control_loop
+from scheduler.workloads import derivations
 from tests.bench.cluster import still
 from tests.testbed.fleet import presets
 
@@ -109,6 +113,14 @@ def managed(fleet: presets.Fleet) -> still.Cluster:
     return cluster
 
 
+@contextlib.contextmanager
+def unchecked() -> Iterator[None]:
+    """Run without the checks that `tests.support.live` adds to each turn and each derivation."""
+    turn, reuse = inspect.unwrap(control_loop.ControlLoop.turn), inspect.unwrap(derivations.reuse)
+    with mock.patch.object(control_loop.ControlLoop, "turn", turn), mock.patch.object(derivations, "reuse", reuse):
+        yield
+
+
 @contextlib.asynccontextmanager
 async def term(scheduler: app.Scheduler, number: int) -> AsyncIterator[None]:
     """Run a term from when it answers."""
@@ -141,7 +153,7 @@ async def cold_start(waiting: int = WAITING) -> tuple[float, str]:
         add_gang(cluster, f"runs-{number}", nodes[number * GANG_PODS : (number + 1) * GANG_PODS])
     for number in range(waiting):
         add_gang(cluster, f"waits-{number}", [""] * GANG_PODS)
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, unchecked():
         settings = config.Config(audit_folder=folder)
         async with term(app.Scheduler(settings, RecordTable(cluster.items), "first"), 1):
             await at_rest()
