@@ -69,7 +69,7 @@ def _of_device(place: Place, uses: Sequence[_Use], live: fleet.Fleet) -> Iterato
     ids = [use.row.share_id for use in uses if use.row.share_id]
     if len(set(ids)) < len(ids):
         yield _conflict(place, uses, "two allocations have one share id")
-    for name, has in _capacities(place, live).items():
+    for name, has in _capacities(place, live).items() if ids else ():
         taken = sum(dict(use.row.consumed).get(name, 0) for use in uses if use.row.share_id)
         if taken > has:
             yield _conflict(place, uses, f"shares take {taken} of {int(has)} {name}")

@@ -263,7 +263,9 @@ class GangIndex:
 
     def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
         old, new = self._identity.pop(key, None), None
-        if after is not None:  # it exists, so its set has numbered it or never will
+        if old is not None and after is not None and _has_only_progressed(before, after):
+            new = old
+        elif after is not None:  # it exists, so its set has numbered it or never will
             new = identities.gang_of(after, self.objects) or identities.standalone(*key)
         if old is not None and before is not None:  # what is known of its start is outdated
             self.starting.get(old.key, {}).pop(before.uid, None)
@@ -415,6 +417,11 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
     if pod is None or pod.claims or pod.extended or pod.gates:
         return False
     return not any(key.startswith(names.PREFIX) for key in pod.annotations)
+
+
+def _has_only_progressed(before: pods.Pod | None, after: pods.Pod) -> bool:
+    """Return whether a pod has changed, but in nothing that says of which gang it is."""
+    return before is not after and not after.finished and _alike(before, after, *pods.STATUS, "claims")
 
 
 def _got_claims(before: pods.Pod, after: pods.Pod) -> bool:

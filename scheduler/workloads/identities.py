@@ -51,7 +51,7 @@ def _identified(pod: pods.Pod) -> tuple[interfaces.GangOperator, observed_gangs.
 
 def is_cleanup(pod: pods.Pod) -> bool:
     """Return whether a pod cleans up after a workload whose other pods are gone."""
-    return any(operator.is_cleanup(pod) for operator in operators.registry().all)
+    return any(operator.is_cleanup(pod) for operator in operators.registry().with_cleanups)
 
 
 def of_workload(item: JsonObject) -> observed_gangs.Identity | None:

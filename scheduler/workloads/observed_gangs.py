@@ -25,17 +25,18 @@ class Identity:
         That of its operator, see `operators.of`.
     owner : str
         Name of the object that describes the gang (the JobSet, say).
+    key : str
+        Name of the model's gang: ``namespace/name``. It is stored, since it is read 200 times on the way of a pod.
     """
 
     namespace: str
     name: str
     kind: str
     owner: str = ""
+    key: str = field(init=False, repr=False, compare=False)
 
-    @property
-    def key(self) -> str:
-        """Return the name of the model's gang: ``namespace/name``."""
-        return f"{self.namespace}/{self.name}"
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "key", f"{self.namespace}/{self.name}")
 
     @property
     def where(self) -> str:

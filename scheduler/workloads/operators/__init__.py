@@ -51,6 +51,7 @@ class Registry:
         self.gangs = {each.kind: each for each in every if isinstance(each, interfaces.GangOperator)}
         self.workloads = {each.kind: each for each in every if isinstance(each, interfaces.WorkloadOperator)}
         self.schedulers = [each for each in every if isinstance(each, interfaces.BatchScheduler)]
+        self.with_cleanups = [each for each in every if type(each).is_cleanup is not interfaces.Operator.is_cleanup]
         self.stores = {watch.store: watch for each in every for watch in each.watches}
         self.kinds = {watch.kind: watch for watch in self.stores.values() if watch.kind}
         self.unwatched_jobs = {kind: job for each in every for kind, job in each.unwatched_jobs.items()}
