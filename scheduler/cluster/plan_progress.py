@@ -3,7 +3,7 @@
 Each pod causes about nine events: it is created, gets its claim, which is annotated and allocated, and it is ungated,
 nominated and bound. To reconcile the gang after each would take time in the square of its size. So it is reconciled when it
 may be complete, and when its last pod is bound. The states in between are ones that a slower watch would skip too, and
-nothing is put off for longer than `DEFER_S`, or `DEFER_MAX_S` in a large gang.
+nothing is put off for longer than `DEFER_S`, or `DEFER_MAX_S` where many pods are under way.
 """
 
 import asyncio
@@ -18,8 +18,11 @@ from scheduler.workloads import derivations
 DEFER_S = 1.0
 """The gang is reconciled this long after the first deferred event if the remaining ones have not come."""
 
-DEFER_POD_S, DEFER_MAX_S = 0.03, 5.0
-"""A large gang waits this long for each pod, up to a limit. Reconciling it then takes about a hundredth of the time."""
+DEFER_POD_S = 0.1
+"""Controllers take longer for a large gang, and in a burst: a gang waits this long for each of its pods and each other gang."""
+
+DEFER_MAX_S = 8.0
+"""Less than `patience.SAY_S`, after which a gang has to report that its pods are not bound."""
 
 _GATED, _UNGATED, _BOUND = range(3)
 
@@ -44,6 +47,11 @@ class PlanProgress:
     reconcile: Callable[[str], None] = lambda _: None
     store: mirror.Mirror | None = None
     _timers: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
+
+    @property
+    def under_way(self) -> int:
+        """Return how many gangs wait for their next expected event."""
+        return len(self._timers)
 
     def defers_arrival(self, gang: str, pod: pods.Pod, members: Members, last: derivations.Derivation | None) -> bool:
         """Defer that a gated pod or its claim has come, unless its gang may be complete now; return whether it is deferred."""
@@ -98,7 +106,7 @@ class PlanProgress:
 
     def _defer(self, gang: str, members: Members) -> bool:
         if gang not in self._timers:
-            wait_s = max(DEFER_S, min(DEFER_POD_S * len(members), DEFER_MAX_S))
+            wait_s = max(DEFER_S, min(DEFER_POD_S * (len(members) + self.under_way), DEFER_MAX_S))
             self._timers[gang] = asyncio.get_running_loop().call_later(wait_s, self._expire, gang)
         return True
 

@@ -50,6 +50,12 @@ AGING_S = 60.0
 REST_S = 0.01
 """Changes that come so close together are one turn."""
 
+REST_GANG_S, REST_MAX_S = 0.003, 0.15
+"""In a burst the rest lasts this long for each gang that is under way, up to a limit.
+
+These gangs wait for seconds anyway, and code that has just run for another gang takes less than half the processor time.
+"""
+
 TURN_S = 0.25
 """The extender waits so long at most for a turn: kube-scheduler's usual patience with it is 1 s."""
 
@@ -380,7 +386,7 @@ class ControlLoop:
                 await self.known.wake.wait()
         except TimeoutError:
             return
-        await asyncio.sleep(REST_S)
+        await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.known.gangs.progress.under_way, REST_MAX_S)))
 
     def _update_quotas(self, now: float) -> None:
         if self._quotas is not None:

@@ -82,6 +82,23 @@ def test_nominations_and_the_counts_of_a_job_derive_nothing(
     scenarios.run(tmp_path, monkeypatch, play)
 
 
+def test_in_a_burst_pods_wait_longer_for_their_bindings_and_are_reported_in_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation]
+) -> None:
+    async def play(town: towns.Town) -> None:
+        monkeypatch.setattr(town.server.controllers, "_bind", lambda _: "")
+        monkeypatch.setattr(plan_progress, "DEFER_POD_S", 2.0)
+        for number in range(8):
+            town.submit(towns.Gang(f"pod{number}", "bare", 1, 1))
+        await asyncio.sleep(plan_progress.DEFER_MAX_S - 1)
+        assert not any(pod["spec"].get("schedulingGates") for pod in town.pods())
+        assert not any(each.members[0].released for each in derived)
+        await asyncio.sleep(5)
+        assert all(scenarios.last_event(town, pod["metadata"]["name"], "GangNotBound") for pod in town.pods())
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
 def test_a_gang_that_waits_is_not_derived_for_timers_or_other_gangs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, derived: list[derivations.Derivation]
 ) -> None:
