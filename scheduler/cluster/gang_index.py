@@ -421,7 +421,7 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
 
 def _has_only_progressed(before: pods.Pod | None, after: pods.Pod) -> bool:
     """Return whether a pod has changed, but in nothing that says of which gang it is."""
-    return before is not after and not after.finished and _alike(before, after, *pods.STATUS, "claims")
+    return before is not after and not after.finished and _alike(before, after, *pods.STATUS, "claims", "node")
 
 
 def _got_claims(before: pods.Pod, after: pods.Pod) -> bool:

@@ -129,6 +129,7 @@ class ClaimWriter:
         users = status.setdefault("reservedFor", [])
         if all(user["uid"] != pod.uid for user in users):
             users.append({"resource": "pods", "name": pod.name, "uid": pod.uid})
+        item["metadata"].pop("managedFields", None)  # half of the body, and the server keeps its own
         await self.api.replace(f"{path}/status", item)
         faultpoint.reach("claim-allocated")
 

@@ -446,8 +446,12 @@ class GangReports:
         if gang.plan is not None:
             await gang_statuses.write_again(self.writer.records, gang)
 
-    def _record(self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str) -> None:
+    def _record(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str, routine: bool = False
+    ) -> None:
         """Record an Event on the owner, on the first pods, and on the inference pools that these serve.
+
+        Beside the owner, only one pod gets a `routine` Event: each costs the API server nearly as much as a binding.
 
         Once the term has ended there is nothing to say: the next leader goes on with the gang.
         """
@@ -458,10 +462,11 @@ class GangReports:
         workload = gang.workload
         members = [member.pod for member in workload.members]
         members += shared_claims.all_followers(workload, self.known) if len(members) < PODS_WITH_EVENTS else ()
-        if workload.owner.uid and workload.owner.uid not in {pod.uid for pod in members}:  # a lone pod owns itself
+        # A standalone pod owns itself.
+        if has_owner := bool(workload.owner.uid) and workload.owner.uid not in {pod.uid for pod in members}:
             owner = kubernetes_events.Subject.owner(workload.identity.namespace, workload.owner)
             self.recorder.record(owner, reason, text)
-        for pod in members[:PODS_WITH_EVENTS]:
+        for pod in members[: 1 if routine and has_owner else PODS_WITH_EVENTS]:
             self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
         for pool, pod in inference_pools.serving(self.known, members[:PODS_WITH_EVENTS]):
             self.recorder.record(pool, reason, f"pod {pod.name}: {text}")

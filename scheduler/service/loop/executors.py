@@ -187,12 +187,14 @@ class Executor(gang_reports.GangReports):
         self.observer.written(gang)
         if gang.promised:
             self.reword(gang.promised, gang_messages.promised(gang))
+        at_once = not gang.status.wait_event_pods  # no pod has an earlier Event that this one has to supersede
         if gang.announce():
             sharing = len(shared_claims.all_followers(gang.workload, self.known))
             identity = gang.workload.identity
             grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
             late = gang_messages.after_others(self.known.gangs.members(gang.workload.identity.key)) if grouped else ""
-            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, gang_messages.where(gang, sharing) + late)
+            text = gang_messages.where(gang, sharing) + late
+            self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text, routine=at_once)
             self._advise(gang)
 
     def adopted(self, gang: tracked_gangs.TrackedGang) -> None:

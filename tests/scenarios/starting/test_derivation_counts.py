@@ -1,6 +1,7 @@
-"""How often a gang is derived and reconciled when every event of a watch comes by itself."""
+"""What a start costs in derivations and Events, also when every event of a watch comes by itself."""
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -95,6 +96,21 @@ def test_in_a_burst_pods_wait_longer_for_their_bindings_and_are_reported_in_time
         assert not any(each.members[0].released for each in derived)
         await asyncio.sleep(5)
         assert all(scenarios.last_event(town, pod["metadata"]["name"], "GangNotBound") for pod in town.pods())
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+def test_a_job_that_starts_at_once_gets_two_events_and_one_that_waited_gets_one_on_each_pod(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play(town: towns.Town) -> None:
+        for name in ("first", "second"):
+            town.submit(towns.Gang(name, "job", 4, 2))
+            await asyncio.sleep(15)
+        town.end("first")
+        await asyncio.sleep(30)
+        about = [event["involvedObject"]["name"] for event in town.of("events") if event["reason"] == "GangPlanned"]
+        assert Counter(name.partition("-")[0] for name in about) == {"first": 2, "second": 5}
 
     scenarios.run(tmp_path, monkeypatch, play)
 
