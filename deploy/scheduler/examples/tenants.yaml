@@ -1,0 +1,28 @@
+# A department with two teams, and a tenant beside it. See docs/teams.md.
+apiVersion: muster.dev/v1alpha1
+kind: Tenant
+metadata: {name: research}
+spec:
+  quotas: [{nominal: 50%}]
+---
+apiVersion: muster.dev/v1alpha1
+kind: Tenant
+metadata: {name: vision}
+spec:
+  parent: research
+  weight: 2
+  quotas: [{nominal: 25%}]
+---
+apiVersion: muster.dev/v1alpha1
+kind: Tenant
+metadata: {name: speech}
+spec:
+  parent: research
+---
+apiVersion: muster.dev/v1alpha1
+kind: Tenant
+metadata: {name: serving}
+spec:
+  namespaces: [chat, search]
+  quotas:
+    - {gpuModel: H100-SXM5-80GB, nominal: 16, borrowingLimit: 8, lendingLimit: 8}

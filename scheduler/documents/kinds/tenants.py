@@ -1,0 +1,132 @@
+"""``Tenant``: the custom resources that form the tree of tenants."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import pydantic
+
+from scheduler.common import document
+from scheduler.documents import interfaces
+from scheduler.gang import events
+from scheduler.gang.tenants import cluster_models, specs, summaries, tenant_trees
+from scheduler.gang.tenants.tenant_trees import WHOLE
+from scheduler.messages import tenant_messages
+from scheduler.policies import tenant_documents
+
+ACTIVE = "Active"
+
+
+class ModelStatus(pydantic.BaseModel):
+    """The use of one GPU model."""
+
+    model_config = document.STRICT
+
+    gpu_model: str
+    nominal: int
+    used: float
+
+
+class Status(pydantic.BaseModel):
+    """The figures of a parent include its children's."""
+
+    model_config = document.STRICT
+
+    nominal: int = pydantic.Field(description="GPUs that it is guaranteed, with percentages resolved.")
+    used: float = pydantic.Field(description="GPUs that its gangs hold.")
+    borrowed: float = pydantic.Field(description="The part of them that is beyond its nominal quota.")
+    waiting: int = pydantic.Field(description="Gangs in the queue.")
+    past_use: float = pydantic.Field(description="Moving average of what it has borrowed, in weighted GPUs.")
+    share: float = pydantic.Field(
+        description="Weighted GPUs that it borrows, plus pastUse, divided by its weight. The lowest sibling borrows next."
+    )
+    gpu_models: list[ModelStatus] = pydantic.Field(description="Each model that it uses, or has a nominal quota of.")
+
+
+def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
+    """Give the machine the tenants."""
+    tenants = tuple(tenant for _, tenant in sorted(in_force.objects(KIND).items()))
+    if tenants != loop.machine.config.tenants:
+        loop.reconfigure(events.TenantsChanged(tenants), now)
+
+
+def check(name: str, tenant: specs.Tenant, others: Mapping[str, specs.Tenant]) -> None:
+    """Refuse a parent that closes a cycle."""
+    path = [name]
+    while (parent := others[path[-1]].parent if path[1:] else tenant.parent) in others and parent not in path:
+        path.append(parent)
+    if parent == name:
+        problem = f"the parents form a cycle, {' -> '.join((*path, name))}"
+        raise interfaces.DocumentError(problem, field="spec.parent", remedy="name another parent, or none")
+
+
+def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
+    """Warn of what the status would report. A missing parent is left to the status: it may be in the same file."""
+    machine = loop.machine
+    tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
+    tree = tenant_trees.resolve(machine.config.quotas, tenants, cluster_models.of(machine.scoring.topology))
+    return [tenant_messages.describe([problem]) for problem in tree.problems.get(name, ()) if problem.reason != "UnknownParent"]
+
+
+def status(loop: interfaces.Loop, name: str, _tenant: specs.Tenant) -> dict[str, Any]:
+    """Return the figures of a tenant, and whether its gangs can start."""
+    ledger = loop.machine.ledger
+    if name not in ledger.quotas:
+        return {}
+    node, problems, own = ledger.tree[name], ledger.tree.problems.get(name, ()), summaries.of(loop.machine, name, loop.clock())
+    models = ((model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in ledger.tree.models.gpus)
+    return {
+        "nominal": own.nominal,
+        "used": _number(own.used),
+        "borrowed": _number(own.borrowed),
+        "waiting": own.waiting,
+        "pastUse": _coarse(own.past),
+        "share": _coarse(own.share),
+        "gpuModels": [
+            {"gpuModel": model, "nominal": nominal, "used": _number(used / WHOLE)}
+            for model, nominal, used in models
+            if nominal or used
+        ],
+        "conditions": [
+            {
+                "type": ACTIVE,
+                "status": str(node.is_object),
+                "reason": problems[0].reason if problems else "Ready",
+                "message": tenant_messages.describe(problems) or "Its quotas are in force as they are written.",
+            }
+        ],
+    }
+
+
+def _number(value: float) -> float:
+    return int(value) if value == int(value) else round(value, 3)
+
+
+def _coarse(value: float) -> float:
+    """Round to two digits, and to a tenth at least: time alone changes the value, and each change is a write."""
+    return _number(float(f"{round(value, 1):.2g}"))
+
+
+KIND: interfaces.Kind[specs.Tenant] = interfaces.Kind(
+    tenant_documents.KIND,
+    tenant_documents.checked,
+    apply,
+    interfaces.Resource(
+        "tenants",
+        tenant_documents.Spec,
+        "A team, or a group of teams, with its quota of GPUs and its weight for those that are idle. A change stops no "
+        "running pod; what exceeds a lowered quota counts as borrowed.",
+        Status,
+        (
+            interfaces.Column("State", "string", f'.status.conditions[?(@.type=="{ACTIVE}")].reason'),
+            interfaces.Column("Parent", "string", ".status.accepted.parent"),
+            interfaces.Column("Nominal", "integer", ".status.nominal"),
+            interfaces.Column("Used", "number", ".status.used"),
+            interfaces.Column("Borrowed", "number", ".status.borrowed"),
+            interfaces.Column("Waiting", "integer", ".status.waiting"),
+            interfaces.Column("Share", "number", ".status.share"),
+        ),
+    ),
+    check=check,
+    admit=admit,
+    status=status,
+)

@@ -1,0 +1,47 @@
+"""What people are shown of a tenant, in GPUs. A parent's figures include its children's."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from scheduler.gang import machine_state
+from scheduler.gang.tenants import tenant_trees
+from scheduler.gang.tenants.tenant_trees import WHOLE
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """One tenant at one time.
+
+    Attributes
+    ----------
+    waiting : int
+        Gangs.
+    past, share : float
+        In weighted GPUs; see `fair_shares`.
+    """
+
+    nominal: int
+    used: float
+    borrowed: float
+    waiting: int
+    past: float
+    share: float
+
+
+def of(state: machine_state.MachineState, tenant: str, now: float) -> Summary:
+    """Return the figures of a tenant; only where there are quotas."""
+    use, shares = state.ledger.use, state.ledger.shares
+    return Summary(
+        use.tree[tenant].limit().nominal // WHOLE,
+        use.of(tenant) / WHOLE,
+        use.borrowed(tenant) / WHOLE,
+        sum(state.queue.of_tenant[name] for name in _below(use.tree, tenant)),
+        shares.average(use, tenant, now) / WHOLE,
+        shares.share(use, tenant, now) / WHOLE,
+    )
+
+
+def _below(tree: tenant_trees.Tree, tenant: str) -> Iterator[str]:
+    yield tenant
+    for child in tree.children.get(tenant, ()):
+        yield from _below(tree, child)

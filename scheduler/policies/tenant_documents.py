@@ -1,0 +1,133 @@
+"""``Tenant``: a node in the tree of tenants, as one document for the live scheduler and for replays."""
+
+import re
+from collections.abc import Mapping
+from typing import Annotated, Literal
+
+import pydantic
+
+from scheduler.common import document
+from scheduler.gang.tenants import cluster_models, specs
+from scheduler.model import time_limits
+
+KIND = "Tenant"
+
+MOST_GPUS = 10_000_000
+
+PERCENT = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,4})?) ?%", re.ASCII)
+
+NAME = r"^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$"
+"""That of a label's value, by which pods name their tenant."""
+
+Amount = Annotated[int, pydantic.Field(strict=True)] | Annotated[str, pydantic.Field(strict=True)]
+Weight = Annotated[float, pydantic.Field(ge=0.001, le=1_000_000, strict=True)]
+Text = Annotated[str, pydantic.Field(min_length=1)]
+
+
+class Quota(pydantic.BaseModel):
+    """GPUs of one model, or of all together. An amount is a number of GPUs, or a percentage of the cluster's such as 25%."""
+
+    model_config = document.STRICT
+
+    gpu_model: str = pydantic.Field(
+        "",
+        description="As in kubectl muster top, or the node label nvidia.com/gpu.product. Omitted, all models count "
+        "together. A tenant whose quotas all name a model can use no other.",
+    )
+    nominal: Amount = pydantic.Field(0, description="What the tenant is guaranteed. A parent's includes its children's.")
+    borrowing_limit: Amount | None = pydantic.Field(
+        None, description="What it may use beyond that while it is idle elsewhere. Omitted, there is no limit."
+    )
+    lending_limit: Amount | None = pydantic.Field(
+        None, description="What others may use of its nominal quota while that is idle. Omitted, all of it."
+    )
+
+
+class Spec(pydantic.BaseModel):
+    """The place of a tenant in the tree, its quotas and its weight."""
+
+    model_config = document.STRICT
+
+    parent: str = pydantic.Field("", description="Another Tenant. Only tenants without children run gangs.")
+    weight: Weight = pydantic.Field(1.0, description="Siblings borrow idle GPUs in proportion to this. 1 if omitted.")
+    quotas: tuple[Quota, ...] = pydantic.Field(
+        (), description="At most one for each model. Without any, it has only what its children have, and borrows freely."
+    )
+    namespaces: tuple[Text, ...] = pydantic.Field(
+        (),
+        description='Whose pods may name it by the label muster.dev/tenant; "*" for all. A namespace that has this '
+        "name, or this label, needs no entry.",
+    )
+    half_life: str | None = pydantic.Field(
+        None, description="Of what it has borrowed in the past, such as 7d; 0s ignores the past. Inherited; 1d at the top."
+    )
+    gpu_weights: Mapping[str, Weight] = pydantic.Field(
+        {}, description="What a GPU of each model counts for the fair share. Inherited; by default its memory over 80 GB."
+    )
+
+
+class _Metadata(pydantic.BaseModel):
+    model_config = document.STRICT
+
+    name: str
+
+
+class _Document(pydantic.BaseModel):
+    model_config = document.STRICT
+
+    api_version: Literal["muster.dev/v1alpha1"]
+    kind: Literal["Tenant"]
+    metadata: _Metadata
+    spec: Spec | None = None
+
+
+def checked(source: document.Document) -> specs.Tenant:
+    """Return the tenant of a document.
+
+    Raises
+    ------
+    BadInput
+    """
+    written = document.as_written(source).check(_Document)
+    name, spec = written.metadata.name, written.spec or Spec()
+    if not re.fullmatch(NAME, name):
+        remedy = "use at most 63 letters, digits, dashes and dots"
+        raise source.fault(("metadata", "name"), "pods could not name this tenant in a label", name, remedy)
+    if spec.parent == name:
+        raise source.fault(("spec", "parent"), "a tenant can't be its own parent", name, "name another, or none")
+    models = [cluster_models.folded(quota.gpu_model) for quota in spec.quotas]
+    for row, model in enumerate(models):
+        if model in models[:row]:
+            problem = f"two quotas for {spec.quotas[row].gpu_model or 'all models together'}"
+            raise source.fault(("spec", "quotas", row), problem, remedy="merge them")
+    try:
+        half_life_s = None if spec.half_life is None else time_limits.duration_s(spec.half_life)
+    except ValueError:
+        raise source.fault(("spec", "halfLife"), "no duration", spec.half_life, time_limits.REMEDY) from None
+    return specs.Tenant(
+        name,
+        spec.parent,
+        spec.weight,
+        tuple(_quota(source, row, quota) for row, quota in enumerate(spec.quotas)),
+        half_life_s,
+        tuple(sorted(spec.gpu_weights.items())),
+        tuple(sorted(set(spec.namespaces))),
+    )
+
+
+def _quota(source: document.Document, row: int, quota: Quota) -> specs.GpuQuota:
+    def amount(field: str, value: int | str) -> specs.Amount:
+        text = str(value)
+        if (percent := PERCENT.fullmatch(text)) and float(percent[1]) <= 100:
+            return specs.Amount(float(percent[1]), percent=True)
+        if re.fullmatch("[0-9]{1,8}", text) and int(text) <= MOST_GPUS:
+            return specs.Amount(float(text))
+        remedy = "write a whole number of GPUs, or a percentage up to 100%"
+        raise source.fault(("spec", "quotas", row, field), "no amount of GPUs", value, remedy)
+
+    return specs.GpuQuota(
+        quota.gpu_model,
+        amount("nominal", quota.nominal),
+        None if quota.borrowing_limit is None else amount("borrowingLimit", quota.borrowing_limit),
+        None if quota.lending_limit is None else amount("lendingLimit", quota.lending_limit),
+    )
