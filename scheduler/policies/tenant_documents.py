@@ -34,7 +34,9 @@ class Quota(pydantic.BaseModel):
         description="As in kubectl muster top, or the node label nvidia.com/gpu.product. Omitted, all models count "
         "together. A tenant whose quotas all name a model can use no other.",
     )
-    nominal: Amount = pydantic.Field(0, description="What the tenant is guaranteed. A parent's includes its children's.")
+    nominal: Amount = pydantic.Field(
+        0, description="What the tenant is guaranteed. A parent's includes its children's."
+    )
     borrowing_limit: Amount | None = pydantic.Field(
         None, description="What it may use beyond that while it is idle elsewhere. Omitted, there is no limit."
     )
@@ -51,7 +53,8 @@ class Spec(pydantic.BaseModel):
     parent: str = pydantic.Field("", description="Another Tenant. Only tenants without children run gangs.")
     weight: Weight = pydantic.Field(1.0, description="Siblings borrow idle GPUs in proportion to this. 1 if omitted.")
     quotas: tuple[Quota, ...] = pydantic.Field(
-        (), description="At most one for each model. Without any, it has only what its children have, and borrows freely."
+        (),
+        description="At most one for each model. Without any, it has only what its children have, and borrows freely.",
     )
     namespaces: tuple[Text, ...] = pydantic.Field(
         (),
@@ -59,10 +62,12 @@ class Spec(pydantic.BaseModel):
         "name, or this label, needs no entry.",
     )
     half_life: str | None = pydantic.Field(
-        None, description="Of what it has borrowed in the past, such as 7d; 0s ignores the past. Inherited; 1d at the top."
+        None,
+        description="Of what it has borrowed in the past, such as 7d; 0s ignores the past. Inherited; 1d at the top.",
     )
     gpu_weights: Mapping[str, Weight] = pydantic.Field(
-        {}, description="What a GPU of each model counts for the fair share. Inherited; by default its memory over 80 GB."
+        {},
+        description="What a GPU of each model counts for the fair share. Inherited; by default its memory over 80 GB.",
     )
 
 

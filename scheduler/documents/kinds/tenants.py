@@ -64,7 +64,11 @@ def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
     machine = loop.machine
     tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
     tree = tenant_trees.resolve(machine.config.quotas, tenants, cluster_models.of(machine.scoring.topology))
-    return [tenant_messages.describe([problem]) for problem in tree.problems.get(name, ()) if problem.reason != "UnknownParent"]
+    return [
+        tenant_messages.describe([problem])
+        for problem in tree.problems.get(name, ())
+        if problem.reason != "UnknownParent"
+    ]
 
 
 def status(loop: interfaces.Loop, name: str, _tenant: specs.Tenant) -> dict[str, Any]:
@@ -72,8 +76,14 @@ def status(loop: interfaces.Loop, name: str, _tenant: specs.Tenant) -> dict[str,
     ledger = loop.machine.ledger
     if name not in ledger.quotas:
         return {}
-    node, problems, own = ledger.tree[name], ledger.tree.problems.get(name, ()), summaries.of(loop.machine, name, loop.clock())
-    models = ((model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in ledger.tree.models.gpus)
+    node, problems, own = (
+        ledger.tree[name],
+        ledger.tree.problems.get(name, ()),
+        summaries.of(loop.machine, name, loop.clock()),
+    )
+    models = (
+        (model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in ledger.tree.models.gpus
+    )
     return {
         "nominal": own.nominal,
         "used": _number(own.used),

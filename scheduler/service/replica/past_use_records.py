@@ -27,7 +27,9 @@ async def read(api: fenced_client.FencedClient, namespace: str) -> Known:
         item = await api.get(_path(namespace))
         return msgspec.json.decode((item.get("data") or {}).get(KEY) or "[]", type=Known)
     except (*run_time_records.UNANSWERED, msgspec.MsgspecError) as error:
-        log.warning("past use of tenants not read", configmap=f"{namespace}/{run_time_records.NAME}", problem=str(error))
+        log.warning(
+            "past use of tenants not read", configmap=f"{namespace}/{run_time_records.NAME}", problem=str(error)
+        )
         return ()
 
 

@@ -19,7 +19,9 @@ def why(teams, name):
 def test_two_equal_borrowers_end_with_equal_parts(mode, limit):
     for preempt in (False, True):
         top = tenant("top", quota(borrow=limit))
-        teams = Teams.of(top, tenant("a", parent="top"), tenant("b", parent="top"), nodes=(6, 0), mode=mode, preempt=preempt)
+        teams = Teams.of(
+            top, tenant("a", parent="top"), tenant("b", parent="top"), nodes=(6, 0), mode=mode, preempt=preempt
+        )
         teams.submit("a", 12, expected_s=1.0)  # in the queue quick they are soon past their deadline
         teams.submit("b", 6)
         half = (limit or 24) // 2
@@ -140,7 +142,10 @@ def test_tenants_without_an_object_borrow_and_are_not_preempted_for_a_share():
         ([tenant("a", parent="gone")], "the parent gone of tenant a is no Tenant object"),
         ([tenant("a", parent="b"), tenant("b", parent="a")], "the parents form a cycle, a -> b -> a"),
         ([tenant("a"), tenant("b", parent="a")], "tenant a is a parent"),
-        ([tenant("a", quota(8, "H900"))], f"no GPU model H900, so it counts as 0 until such nodes join: its models are {B200}"),
+        (
+            [tenant("a", quota(8, "H900"))],
+            f"no GPU model H900, so it counts as 0 until such nodes join: its models are {B200}",
+        ),
         ([tenant("b", quota(22, lend=0))], "the idle GPUs belong to tenants whose lendingLimit does not lend them"),
         ([tenant("top", quota(2, borrow=0)), tenant("a", parent="top")], "tenant top uses 0 of at most 2 GPUs"),
     ],

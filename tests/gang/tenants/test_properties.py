@@ -113,7 +113,10 @@ def test_every_tenant_gets_its_nominal_quota_back(nominals, arrivals, borrow):
 
 
 @settings(max_examples=6, deadline=None)
-@given(strategies.lists(strategies.integers(1, 4), min_size=4, max_size=4), strategies.sampled_from(["skip", "quick", "fifo"]))
+@given(
+    strategies.lists(strategies.integers(1, 4), min_size=4, max_size=4),
+    strategies.sampled_from(["skip", "quick", "fifo"]),
+)
 def test_shares_converge_to_the_weights_on_each_level(weights, mode):
     east, e, a, b = weights
     teams = Teams.of(
