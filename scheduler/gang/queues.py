@@ -7,6 +7,7 @@ capacity appears that could matter. A pass over the queue therefore touches shap
 import heapq
 import math
 from bisect import bisect_left, insort
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
@@ -140,6 +141,8 @@ class Queue:
         Gangs of two tenants are never of one shape.
     added : int
         Entries ever made.
+    of_tenant : Counter of str
+        Waiting gangs by tenant; only with `by_tenant`.
     by_run_time : bool
         Neither are gangs that an advance reservation may treat differently.
     """
@@ -150,6 +153,7 @@ class Queue:
     added: int = 0
     _order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
     by_run_time: bool = False
+    of_tenant: Counter[str] = field(default_factory=Counter)
 
     def copy(self) -> "Queue":
         """Return a queue of its own, with the same refusals."""
@@ -179,6 +183,10 @@ class Queue:
             entry.gone = True
             del self._order[bisect_left(self._order, (entry.key, entry.turn))]
             entry.shape.count -= 1
+            if self.by_tenant:
+                self.of_tenant[entry.gang.tenant] -= 1
+                if not self.of_tenant[entry.gang.tenant]:
+                    del self.of_tenant[entry.gang.tenant]
             if not entry.shape.count:
                 del self.shapes[entry.shape.key]
         return entry
@@ -200,6 +208,7 @@ class Queue:
         wanted = by_tenant, self.by_run_time if by_run_time is None else by_run_time
         if wanted != (self.by_tenant, self.by_run_time):
             (self.by_tenant, self.by_run_time), self.shapes = wanted, {}
+            self.of_tenant = Counter()
             for _, _, entry in self._order:
                 entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
                 self._join(entry)
@@ -271,6 +280,8 @@ class Queue:
         """Put an entry in the line of its shape."""
         heapq.heappush(entry.shape.heap, (entry.key, entry.turn, entry))
         entry.shape.count += 1
+        if self.by_tenant:
+            self.of_tenant[entry.gang.tenant] += 1
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:

@@ -1,8 +1,11 @@
 """The words for limits, shares and problems in the tree of tenants."""
 
+from collections.abc import Iterable
+
 from scheduler.gang.tenants import tenant_trees
 from scheduler.messages import wording
 from scheduler.model import names
+from scheduler.model.causes import Cause
 from scheduler.model.reasons import some
 
 NAMED = 8
@@ -43,3 +46,9 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
         "lowered in proportion: raise the parent's, or lower the children's"
     ),
 )
+
+
+def describe(problems: Iterable[Cause]) -> str:
+    """Return the words for some problems of a tenant."""
+    templates = ((WORDS[problem.reason], dict(problem.facts)) for problem in problems)
+    return "; ".join((each.format if isinstance(each, str) else each)(**facts) for each, facts in templates)

@@ -92,6 +92,7 @@ class Tree:
     by_model: bool = False
     idle_load: Mapping[tuple[str, str], int] = field(default_factory=dict)
     problems: Mapping[str, tuple[Cause, ...]] = field(default_factory=dict)
+    children: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def __getitem__(self, tenant: str) -> Node:
         """Return a node. A tenant that nothing names gets no GPUs if there is a file, and else borrows at the top."""
@@ -134,7 +135,7 @@ def resolve(
         counts = {ANY: sum(builder.models.gpus.values()), **builder.models.gpus}
         nodes[ROOT] = Node((), {model: Limit(ceiling=gpus * WHOLE) for model, gpus in counts.items()})
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
-    return Tree(nodes, builder.models, bool(tenants), by_model, _idle_load(nodes), builder.problems)
+    return Tree(nodes, builder.models, bool(tenants), by_model, _idle_load(nodes), builder.problems, builder.children)
 
 
 def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from prometheus_client import metrics_core
 
 from scheduler.gang import decision_machine, holdings, queues, quotas
+from scheduler.gang.tenants import summaries
 from scheduler.lifecycle import tracked_gangs
 from scheduler.model import reasons
 from scheduler.service.metrics.gauges import gauge
@@ -41,6 +42,7 @@ def families(
     yield from _waiting(core.queue.waiting.values(), called, now)
     yield from _running(core.held)
     yield from _shares(core, called)
+    yield from _borrowing(core, called, now)
 
 
 def _waiting(entries: Iterable[queues.Waiting], called: Mapping[str, str], now: float) -> Iterator[metrics_core.Metric]:
@@ -94,3 +96,13 @@ def _shares(core: decision_machine.Machine, called: Mapping[str, str]) -> Iterat
     yield gauge("muster_tenant_share_ratio", "The same as a share of the fleet's GPUs.", ["tenant"], shares)
     nominal = ((name, quota.nominal) for name, quota in sorted(core.ledger.quotas.items()) if called[name] != OTHER)
     yield gauge("muster_tenant_quota_gpus", "Nominal quota of a tenant that has one.", ["tenant"], nominal)
+
+
+def _borrowing(core: decision_machine.Machine, called: Mapping[str, str], now: float) -> Iterator[metrics_core.Metric]:
+    named = sorted(tenant for tenant, label in called.items() if label != OTHER and core.ledger.quotas)
+    rows = [(tenant, summaries.of(core, tenant, now)) for tenant in named]
+    borrowed = ((tenant, own.borrowed) for tenant, own in rows)
+    yield gauge("muster_tenant_borrowed_gpus", "GPUs that a tenant holds beyond its nominal quota.", ["tenant"], borrowed)
+    shares = ((tenant, own.share) for tenant, own in rows)
+    words = "Weighted GPUs that a tenant borrows, plus their moving average, divided by its weight."
+    yield gauge("muster_tenant_weighted_share", words, ["tenant"], shares)
