@@ -2,6 +2,199 @@
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: tenants.muster.dev
+  labels:
+    app.kubernetes.io/part-of: muster
+spec:
+  group: muster.dev
+  scope: Cluster
+  names:
+    plural: tenants
+    singular: tenant
+    kind: Tenant
+    listKind: TenantList
+    categories:
+    - muster
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources:
+      status: {}
+    additionalPrinterColumns:
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: State
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Active")].reason
+    - name: Parent
+      type: string
+      jsonPath: .status.accepted.parent
+    - name: Nominal
+      type: integer
+      jsonPath: .status.nominal
+    - name: Used
+      type: number
+      jsonPath: .status.used
+    - name: Borrowed
+      type: number
+      jsonPath: .status.borrowed
+    - name: Waiting
+      type: integer
+      jsonPath: .status.waiting
+    - name: Share
+      type: number
+      jsonPath: .status.share
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: A team, or a group of teams, with its quota of GPUs and its weight for those that are idle.
+          A change stops no running pod; what exceeds a lowered quota counts as borrowed.
+        properties:
+          spec:
+            description: The place of a tenant in the tree, its quotas and its weight.
+            type: object
+            properties:
+              parent:
+                description: Another Tenant. Only tenants without children run gangs.
+                type: string
+              weight:
+                description: Siblings borrow idle GPUs in proportion to this. 1 if omitted.
+                type: number
+                minimum: 0.001
+                maximum: 1000000
+              quotas:
+                description: At most one for each model. Without any, it has only what its children have, and borrows
+                  freely.
+                type: array
+                items:
+                  description: GPUs of one model, or of all together. An amount is a number of GPUs, or a percentage
+                    of the cluster's such as 25%.
+                  type: object
+                  properties:
+                    gpuModel:
+                      description: As in kubectl muster top, or the node label nvidia.com/gpu.product. Omitted,
+                        all models count together. A tenant whose quotas all name a model can use no other.
+                      type: string
+                    nominal:
+                      x-kubernetes-int-or-string: true
+                      description: What the tenant is guaranteed. A parent's includes its children's.
+                    borrowingLimit:
+                      x-kubernetes-int-or-string: true
+                      description: What it may use beyond that while it is idle elsewhere. Omitted, there is no
+                        limit.
+                    lendingLimit:
+                      x-kubernetes-int-or-string: true
+                      description: What others may use of its nominal quota while that is idle. Omitted, all of
+                        it.
+                  x-kubernetes-preserve-unknown-fields: true
+              namespaces:
+                description: Whose pods may name it by the label muster.dev/tenant; "*" for all. A namespace that
+                  has this name, or this label, needs no entry.
+                type: array
+                items:
+                  type: string
+                  minLength: 1
+              halfLife:
+                type: string
+                description: Of what it has borrowed in the past, such as 7d; 0s ignores the past. Inherited; 1d
+                  at the top.
+              gpuWeights:
+                description: What a GPU of each model counts for the fair share. Inherited; by default its memory
+                  over 80 GB.
+                type: object
+                additionalProperties:
+                  type: number
+                  minimum: 0.001
+                  maximum: 1000000
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            type: object
+            description: Written by Muster's scheduler.
+            properties:
+              nominal:
+                description: GPUs that it is guaranteed, with percentages resolved.
+                type: integer
+              used:
+                description: GPUs that its gangs hold.
+                type: number
+              borrowed:
+                description: The part of them that is beyond its nominal quota.
+                type: number
+              waiting:
+                description: Gangs in the queue.
+                type: integer
+              pastUse:
+                description: Moving average of what it has borrowed, in weighted GPUs.
+                type: number
+              share:
+                description: Weighted GPUs that it borrows, plus pastUse, divided by its weight. The lowest sibling
+                  borrows next.
+                type: number
+              gpuModels:
+                description: Each model that it uses, or has a nominal quota of.
+                type: array
+                items:
+                  description: The use of one GPU model.
+                  type: object
+                  required:
+                  - gpuModel
+                  - nominal
+                  - used
+                  properties:
+                    gpuModel:
+                      type: string
+                    nominal:
+                      type: integer
+                    used:
+                      type: number
+                  x-kubernetes-preserve-unknown-fields: true
+              observedGeneration:
+                type: integer
+                format: int64
+                description: The generation that the conditions are about.
+              acceptedGeneration:
+                type: integer
+                format: int64
+                description: The generation that is in force.
+              accepted:
+                type: object
+                description: The spec that is in force. It stays in force while a later spec is refused.
+                x-kubernetes-preserve-unknown-fields: true
+              conditions:
+                type: array
+                description: Accepted says whether the present spec is in force, and if not, why.
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys:
+                - type
+                items:
+                  type: object
+                  required:
+                  - type
+                  - status
+                  properties:
+                    type:
+                      type: string
+                    status:
+                      type: string
+                    reason:
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                      format: int64
+                    lastTransitionTime:
+                      type: string
+                      format: date-time
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: scoringpolicies.muster.dev
   labels:
     app.kubernetes.io/part-of: muster

@@ -182,10 +182,10 @@ rules:
     verbs: [patch]
   # Administrators write these. The scheduler says in their status which version is in force.
   - apiGroups: [muster.dev]
-    resources: [scoringpolicies, reservations]
+    resources: [tenants, scoringpolicies, reservations]
     verbs: [list, watch]
   - apiGroups: [muster.dev]
-    resources: [scoringpolicies/status, reservations/status]
+    resources: [tenants/status, scoringpolicies/status, reservations/status]
     verbs: [update]
   # Events are written beside what they are about.
   - apiGroups: [events.k8s.io]

@@ -102,7 +102,7 @@ webhooks:
   rules:
   - apiGroups: [muster.dev]
     apiVersions: [v1alpha1]
-    resources: [scoringpolicies, reservations]
+    resources: [tenants, scoringpolicies, reservations]
     operations: [CREATE, UPDATE]
     scope: Cluster
   matchConditions:

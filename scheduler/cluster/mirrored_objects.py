@@ -23,6 +23,8 @@ class Sources(Protocol):
 
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults: ...
 
+    def may_name(self, namespace: str, tenant: str) -> bool: ...
+
 
 class MirroredObjects(outlines.Objects):
     """The cluster as it is now. `adjust` gets the kind, namespace, name and result of each `get`, and may replace it."""
@@ -68,6 +70,9 @@ class MirroredObjects(outlines.Objects):
 
     def has_quota(self, tenant: str) -> bool:
         return tenant in self._known.with_quota
+
+    def may_name(self, namespace: str, tenant: str) -> bool:
+        return self._known.may_name(namespace, tenant)
 
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
         return self._known.gangs.members(gang.key)

@@ -212,6 +212,8 @@ class World:
         Pods of which a container can't be made, by their controller.
     with_quota : frozenset of str
         The tenants that the quotas name.
+    tenant_namespaces : dict of tenant to tuple of str
+        For each Tenant object, the namespaces whose pods may name it.
     unmade : dict of key to str
         Why the API server refuses claim templates that the leader has to make.
     wishing : PodTerms
@@ -255,6 +257,7 @@ class World:
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     unreleased: set[tuple[str, str]] = field(default_factory=set)
     with_quota: frozenset[str] = frozenset()
+    tenant_namespaces: dict[str, tuple[str, ...]] = field(default_factory=dict, init=False)
     receivers: dict[str, str] = field(default_factory=dict)
     stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
     unmade: dict[mirror.Key, str] = field(default_factory=dict)
@@ -665,7 +668,18 @@ class World:
 
     def tenant(self, namespace: str, named: str = "") -> str:
         """Return the tenant of a pod that names one, or none, in a namespace."""
-        return tenants.of(namespace, self.store["namespaces"].get(("", namespace)) or {}, named)
+        labels = self.store["namespaces"].get(("", namespace)) or {}
+        return tenants.of(namespace, labels, named, may_name=self.may_name)
+
+    def may_name(self, namespace: str, tenant: str) -> bool:
+        """Return whether the pods of a namespace may name a tenant.
+
+        With Tenant objects no pod may invent one: that would escape the limits of its own, and have a share of its own.
+        """
+        allowed = self.tenant_namespaces.get(tenant)
+        if allowed is None:
+            return not self.tenant_namespaces or tenant in self.with_quota
+        return namespace in allowed or "*" in allowed
 
 
 def _memoized(answers: dict[Hashable, Any], question: Hashable, find: Callable[[], Answer]) -> Answer:

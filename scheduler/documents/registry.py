@@ -4,11 +4,12 @@ from typing import Any
 
 from scheduler.cluster import mirror
 from scheduler.documents import interfaces
-from scheduler.documents.kinds import fabric, quotas, reservations, scoring
+from scheduler.documents.kinds import fabric, quotas, reservations, scoring, tenants
 
 KINDS: tuple[interfaces.Kind[Any], ...] = (
     fabric.KIND,
     quotas.KIND,
+    tenants.KIND,
     scoring.KIND,
     reservations.KIND,
 )

@@ -112,10 +112,10 @@ def checked(source: document.Document) -> specs.Tenant:
     return specs.Tenant(
         name,
         spec.parent,
-        spec.weight,
+        float(spec.weight),
         tuple(_quota(source, row, quota) for row, quota in enumerate(spec.quotas)),
         half_life_s,
-        tuple(sorted(spec.gpu_weights.items())),
+        tuple(sorted((model, float(weight)) for model, weight in spec.gpu_weights.items())),
         tuple(sorted(set(spec.namespaces))),
     )
 

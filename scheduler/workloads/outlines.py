@@ -64,6 +64,10 @@ class Objects:
         """Return whether the quotas name a tenant."""
         return False
 
+    def may_name(self, namespace: str, tenant: str) -> bool:
+        """Return whether the pods of a namespace may name a tenant that is not its own."""
+        return True
+
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
         """Return the pods of all stages of a gang, by the identity of its first stage."""
         return ()
@@ -460,4 +464,4 @@ def updated_deployment(members: Iterable[pods.Pod]) -> str:
 
 def tenant(objects: Objects, namespace: str, pod: str = "", owner: str = "") -> str:
     """Return the tenant of a pod in a namespace; `pod` and `owner` are those that it and its owner name."""
-    return tenants.of(namespace, objects.namespace_labels(namespace), pod, owner)
+    return tenants.of(namespace, objects.namespace_labels(namespace), pod, owner, objects.may_name)

@@ -296,7 +296,7 @@ class GangView:
         above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
         owner = outlines.labels(self.owner(identity)).get(names.TENANT)
         owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.objects)
-        return tenants.of(identity.namespace, above, named, owner)
+        return tenants.of(identity.namespace, above, named, owner, self.known.may_name)
 
     def tenant_of(self, pod: pods.Pod) -> str:
         """Return whose a pod is whose gang has no devices: its owner, its queue or its PodGroup may say it."""

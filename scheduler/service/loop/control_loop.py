@@ -17,6 +17,7 @@ from scheduler.documents import in_force
 from scheduler.forecast import start_times
 from scheduler.gang import decision_machine, events, foreign_pods, queue_config, run_times
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.tenants import fair_shares
 from scheduler.lifecycle import (
     gang_registry,
     node_shortages,
@@ -106,6 +107,8 @@ class ControlLoop:
         Gangs that exist or hold something.
     expected : dict of key to Expected
         When gangs that wait are expected to start, in the time of `clock`; made beside the loop.
+    past_use : tuple of PastUse
+        What tenants borrowed under earlier leaders; read by `begin`.
     documents : Documents
         Applied before gangs are adopted, and in the turn after each change.
     """
@@ -124,6 +127,7 @@ class ControlLoop:
     expected: dict[str, start_times.Expected] = field(default_factory=dict)
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
+    past_use: tuple[fair_shares.PastUse, ...] = field(default=(), init=False)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
@@ -186,10 +190,12 @@ class ControlLoop:
         self._assemble()
         if isinstance(self.journal, journals.Journal):
             self.journal.begin()
-        self.known.with_quota = frozenset(self.machine.ledger.quotas)
+        self._name_tenants()
         now = self._aged_at = self.clock()
         if runs:
             self.core.decide(events.RunTimesRestored(runs), now)
+        if self.past_use:
+            self.core.decide(events.PastUseRestored(self.past_use), now)
         self._usage.begin(now)
         self.documents.update(self, now)
         if self.leads:
@@ -308,12 +314,18 @@ class ControlLoop:
     def reconfigure(self, event: events.Event, now: float) -> None:
         """Decide an event that changes the rules, and evaluate the waiting gangs again; only during a turn."""
         self.core.decide(event, now)
-        if (tenants := frozenset(self.machine.ledger.quotas)) != self.known.with_quota:
-            self.known.with_quota = tenants
-            self.known.gangs.mark_all()  # the queue of a PodGroup may be a tenant now, or no more
+        if self._name_tenants():
+            self.known.gangs.mark_all()  # a pod's label, or the queue of a PodGroup, may be a tenant now, or no more
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
         self.rooms.forget()
         self.core.room_appeared = True
+
+    def _name_tenants(self) -> bool:
+        """Let the mirror know which tenants there are, and who may name them; return whether that has changed."""
+        known, before = self.known, (self.known.with_quota, self.known.tenant_namespaces)
+        known.with_quota = frozenset(self.machine.ledger.quotas)
+        known.tenant_namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
+        return before != (known.with_quota, known.tenant_namespaces)
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
         """Pass an eviction to the machine in the next turn."""

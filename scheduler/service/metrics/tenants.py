@@ -102,7 +102,9 @@ def _borrowing(core: decision_machine.Machine, called: Mapping[str, str], now: f
     named = sorted(tenant for tenant, label in called.items() if label != OTHER and core.ledger.quotas)
     rows = [(tenant, summaries.of(core, tenant, now)) for tenant in named]
     borrowed = ((tenant, own.borrowed) for tenant, own in rows)
-    yield gauge("muster_tenant_borrowed_gpus", "GPUs that a tenant holds beyond its nominal quota.", ["tenant"], borrowed)
+    yield gauge(
+        "muster_tenant_borrowed_gpus", "GPUs that a tenant holds beyond its nominal quota.", ["tenant"], borrowed
+    )
     shares = ((tenant, own.share) for tenant, own in rows)
     words = "Weighted GPUs that a tenant borrows, plus their moving average, divided by its weight."
     yield gauge("muster_tenant_weighted_share", words, ["tenant"], shares)

@@ -28,6 +28,7 @@ from scheduler.service.replica import (
     forecasts,
     lost_records,
     missed_pods,
+    past_use_records,
     run_time_records,
 )
 from scheduler.writer import devices_free, event_recorder, evictors, fenced_client, observers, plan_writer, recovery
@@ -163,6 +164,7 @@ class Term:
         )
         planner.loop, loop.documents = loop, self.documents
         loop.counted = self.standby.foreign if self.standby else None
+        loop.past_use = await past_use_records.read(hasty, self.config.namespace) if self.number else ()
         await loop.begin_in_steps(await run_time_records.read(hasty, self.config.namespace) if self.number else ())
         if self.number:
             planner.listen(check)
@@ -178,6 +180,8 @@ class Term:
                 tasks.append(group.create_task(_after_intake(loop, lost_records.keep), name="lost records"))
                 keeping = run_time_records.keep(hasty, self.config.namespace, loop)
                 tasks.append(group.create_task(keeping, name="run times"))
+                keeping = past_use_records.keep(hasty, self.config.namespace, loop)
+                tasks.append(group.create_task(keeping, name="past use"))
                 tasks.append(group.create_task(_after_intake(loop, _forecast), name="forecasts"))
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
                 missed = missed_pods.MissedPods(self.known, loop.request_eviction)

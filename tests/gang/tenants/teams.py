@@ -25,7 +25,7 @@ def cluster(l40s=3, b200=3):
 
 def quota(nominal=0, model="", borrow=None, lend=None):
     def amount(value):
-        return specs.Amount(float(value[:-1]), True) if isinstance(value, str) else specs.Amount(value)
+        return specs.Amount(float(value[:-1]), True) if isinstance(value, str) else specs.Amount(float(value))
 
     return specs.GpuQuota(model, amount(nominal), *(None if each is None else amount(each) for each in (borrow, lend)))
 
