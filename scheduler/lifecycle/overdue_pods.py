@@ -58,8 +58,9 @@ class OverduePods:
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def __post_init__(self) -> None:
-        for change in self.known.present("pods"):
-            self.take(change)
+        for key, pod in self.known.store["pods"].items():
+            if pod.ends:
+                self.take(mirror.Change("pods", key, None, pod))
         self.known.listeners.append(self.take)
 
     def take(self, change: mirror.Change) -> None:

@@ -85,6 +85,10 @@ class RoomSearch:
                 return name
         return ""
 
+    def pause(self, now: float) -> None:
+        """Search for nothing during `GAP_S`."""
+        self._free_at = max(self._free_at, now + GAP_S)
+
     def forget(self) -> None:
         """Look again at every gang: what is said of it may have changed though the fleet has not."""
         self._told_of = -1

@@ -259,6 +259,8 @@ class ControlLoop:
         self._tick(now)
         if self.leads:
             self._reservations.answer(now)
+            if self.turns == 1 and self.executor.unbegun:  # the first plans are written before others get advice
+                self.rooms.pause(self.clock())
             self._search_room(now)
             self._gangs.choose_again(now)
             self._grow_again(now)
