@@ -236,6 +236,10 @@ class Queue:
                 yield entry
             place = bisect_left(self._order, (key, turn + 1))
 
+    def names(self) -> list[str]:
+        """Return the names of the gangs that wait, in order."""
+        return [entry.gang.name for _, _, entry in self._order]
+
     def past_deadline(self, now: float) -> Iterator[Waiting]:
         """Yield the gangs that are past their starvation deadline, in order; the queue stays as it is meanwhile."""
         place = 0

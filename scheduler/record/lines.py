@@ -191,7 +191,7 @@ def digest(machine: decision_machine.Machine) -> str:
         hasher.update(np.ascontiguousarray(array).data)
     hasher.update("\n".join(held.gang.name for held in machine.held).encode())
     hasher.update(b"\0")
-    hasher.update("\n".join(entry.gang.name for entry in machine.queue.in_order()).encode())
+    hasher.update("\n".join(machine.queue.names()).encode())
     for name, amounts in sorted((*snapshot.accelerators_free.items(), *snapshot.resources_used.items())):
         hasher.update(name.encode())
         hasher.update(np.ascontiguousarray(amounts).data)
