@@ -161,7 +161,7 @@ def _may_leave(members: Sequence[pods.Pod]) -> bool:
 
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
-    return any(batch_pod_groups.protects(pod, objects, owner) for pod in members)
+    return any(batch_pod_groups.protects(pod, objects, owner) for pod in templates.one_of_each(members))
 
 
 def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> int:
@@ -359,7 +359,8 @@ def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects:
         f"metadata.labels[{names.TENANT}]",
         outlines.latest(members) is not None,
     )
-    above = outlines.labels(outline.item).get(names.TENANT) or batch_pod_groups.tenant(members, objects, outline.item)
+    above = outlines.labels(outline.item).get(names.TENANT)
+    above = above or batch_pod_groups.tenant(templates.one_of_each(members), objects, outline.item)
     return outlines.tenant(objects, outline.identity.namespace, tenant or "", above)
 
 

@@ -1,12 +1,20 @@
-"""Which gangs are made in the same way: the names of their owners differ only in what was counted or made up.
+"""Which gangs and pods are made in the same way.
 
-A CronJob's Jobs, pods of one ReplicaSet and runs that a person has numbered are of one template. What is taken for made up
-though a person wrote it only makes templates coarser.
+The names of such gangs' owners differ only in what was counted or made up. A CronJob's Jobs, pods of one ReplicaSet and runs
+that a person has numbered are of one template. What is taken for made up though a person wrote it only makes templates coarser.
 """
 
 import re
+from collections.abc import Mapping, Sequence
 
-from scheduler.workloads import observed_gangs
+from scheduler.model import names
+from scheduler.objects import pods
+from scheduler.workloads import observed_gangs, well_known
+
+_OF_ONE_POD = frozenset(
+    (well_known.COMPLETION_INDEX, well_known.ORDINAL, names.PLANNED_RANK, names.PLANNED_DEVICES, names.PLANNED_NODE)
+)
+"""Labels and annotations that only number or place a pod among those of its template."""
 
 _SEPARATORS = re.compile(r"[-.]+")
 _COUNTED = re.compile(r"[0-9]+$")
@@ -27,3 +35,18 @@ def of(identity: observed_gangs.Identity) -> str:
     kept = (_COUNTED.sub("", part) for part in others if not _MADE_UP.fullmatch(part))
     name = "-".join((_COUNTED.sub("", first) or first, *filter(None, kept)))
     return f"{identity.kind}/{name}" if name else ""
+
+
+def one_of_each(members: Sequence[pods.Pod]) -> Sequence[pods.Pod]:
+    """Return the newest pod of each template, for questions that read only a pod's owner, group, labels and annotations."""
+    if len(members) < 2:
+        return members
+    by_age = sorted(members, key=lambda pod: (pod.created, pod.name))
+    newest = {
+        (pod.owner, pod.group, pod.released, _shared(pod.labels), _shared(pod.annotations)): pod for pod in by_age
+    }
+    return list(newest.values())
+
+
+def _shared(entries: Mapping[str, str]) -> frozenset[tuple[str, str]]:
+    return frozenset([entry for entry in entries.items() if entry[0] not in _OF_ONE_POD])

@@ -62,6 +62,11 @@ class BudgetUpdates:
                     if self.core.machine.lacks_pods(gang.key):  # a budget may have kept it from moving
                         self.core.registry.look_at(gang, now + patience.RENEW_S)
 
+    def follow_progress(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
+        """Look at a gang whose pods have only been bound, started or become ready, which matters to budgets alone."""
+        if gang.workload.identity.namespace in self._budgets:
+            self.update_gang(gang, now)
+
     def update_gang(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Look at one gang, whose pods may have changed."""
         machine = self.core.machine

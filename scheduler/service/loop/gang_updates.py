@@ -158,7 +158,7 @@ class GangSync:
                     pod.unprepared and pod.phase != "Pending" for pod in started.values()
                 ):
                     self.core.registry.look_again(gang)
-                self.core.budgets.update_gang(gang, now)
+                self.core.budgets.follow_progress(gang, now)
 
     def _report_without_level(self, identity: observed_gangs.Identity) -> None:
         """Report once that kube-scheduler places a group without regard to its level."""
