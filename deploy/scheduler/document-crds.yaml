@@ -111,6 +111,15 @@ spec:
                   type: number
                   minimum: 0.001
                   maximum: 1000000
+              minRuntime:
+                type: string
+                description: A gang that has run for less, such as 10m, is not preempted. Inherited; 0s for none.
+              softTimeLimit:
+                type: string
+                description: A gang that has run for longer is preempted when another waits. Inherited; 0s for none.
+              timeLimit:
+                type: string
+                description: A gang that has run so long, such as 7d, is evicted. Inherited; 0s for none.
             x-kubernetes-preserve-unknown-fields: true
           status:
             type: object

@@ -191,7 +191,7 @@ def _parse(file: str, text: str, error: type[bad_input.BadInput], several: bool)
         if line := too_deep(text, kind, MAX_DEPTH + 1):
             raise error(f"nested more than {MAX_DEPTH} levels deep", file=file, line=line)
         tops = (loader.get_node() for _ in iter(loader.check_node, False))
-        for top in tops if several else filter(None, [loader.get_single_node()]):
+        for top in filter(None, tops if several else [loader.get_single_node()]):
             reader = _Reader(loader, file, error)
             documents.append(Document(file, reader.value(top, ()), reader.lines, error))
         if not documents:

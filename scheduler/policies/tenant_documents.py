@@ -69,6 +69,15 @@ class Spec(pydantic.BaseModel):
         {},
         description="What a GPU of each model counts for the fair share. Inherited; by default its memory over 80 GB.",
     )
+    min_runtime: str | None = pydantic.Field(
+        None, description="A gang that has run for less, such as 10m, is not preempted. Inherited; 0s for none."
+    )
+    soft_time_limit: str | None = pydantic.Field(
+        None, description="A gang that has run for longer is preempted when another waits. Inherited; 0s for none."
+    )
+    time_limit: str | None = pydantic.Field(
+        None, description="A gang that has run so long, such as 7d, is evicted. Inherited; 0s for none."
+    )
 
 
 class _Metadata(pydantic.BaseModel):
@@ -105,19 +114,27 @@ def checked(source: document.Document) -> specs.Tenant:
         if model in models[:row]:
             problem = f"two quotas for {spec.quotas[row].gpu_model or 'all models together'}"
             raise source.fault(("spec", "quotas", row), problem, remedy="merge them")
-    try:
-        half_life_s = None if spec.half_life is None else time_limits.duration_s(spec.half_life)
-    except ValueError:
-        raise source.fault(("spec", "halfLife"), "no duration", spec.half_life, time_limits.REMEDY) from None
     return specs.Tenant(
         name,
         spec.parent,
         float(spec.weight),
         tuple(_quota(source, row, quota) for row, quota in enumerate(spec.quotas)),
-        half_life_s,
+        _duration_s(source, "halfLife", spec.half_life),
         tuple(sorted((model, float(weight)) for model, weight in spec.gpu_weights.items())),
         tuple(sorted(set(spec.namespaces))),
+        time_limits.TimeLimits(
+            _duration_s(source, "minRuntime", spec.min_runtime),
+            _duration_s(source, "softTimeLimit", spec.soft_time_limit),
+            _duration_s(source, "timeLimit", spec.time_limit),
+        ),
     )
+
+
+def _duration_s(source: document.Document, field: str, text: str | None) -> float | None:
+    try:
+        return None if text is None else time_limits.duration_s(text)
+    except ValueError as remedy:
+        raise source.fault(("spec", field), "no duration", text, str(remedy)) from None
 
 
 def _quota(source: document.Document, row: int, quota: Quota) -> specs.GpuQuota:

@@ -142,6 +142,19 @@ def test_a_short_gang_does_not_wait_behind_a_long_one_of_its_shape():
     assert list(days.running) == ["short"]
 
 
+@pytest.mark.parametrize("mode", ["skip", "quick"])
+def test_a_gang_that_waits_for_a_reservation_lets_no_other_one_starve(mode):
+    days = Days(core(mode=mode, patience_s=10))
+    days.submit(gang("small", 1, within="b0/r1"), 5000)
+    days.submit(gang("all", 6, expected_s=9000))
+    days.submit(gang("rack", 3, expected_s=9000, within="b0/r1"))
+    days.until(100)
+    days.send(events.QueueAged())
+    assert days.machine.reservations.starving.owner.name == "all"
+    days.book(SERVICE)
+    assert days.machine.reservations.starving.owner.name == "rack"
+
+
 def test_the_runs_of_a_template_stand_for_a_declaration():
     days = Days(core())
     for number in range(3):

@@ -7,6 +7,7 @@ from hypothesis import given, strategies
 
 from scheduler.forecast import futures
 from scheduler.gang import events, queue_config
+from scheduler.gang.tenants import specs
 from scheduler.model import time_limits
 from scheduler.model.time_limits import TimeLimits
 from tests.gang.time_model import Days, Eviction
@@ -32,12 +33,18 @@ GANGS = strategies.lists(
     min_size=2,
     max_size=6,
 )
-QUOTAS = (queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12))
+TEAMS = strategies.sampled_from(
+    [
+        {},
+        {"quotas": (queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12))},
+        {"tenants": (specs.Tenant("a"), specs.Tenant("b", weight=2))},
+    ]
+)
 
 
-@given(GANGS, strategies.tuples(SHORT, SHORT, SHORT), strategies.booleans(), strategies.sampled_from([(), QUOTAS]))
-def test_limits_hold_and_no_two_gangs_evict_each_other_for_ever(arrivals, administered, preempt, quotas):
-    days = Days(core(mode="quick", preempt=preempt, quotas=quotas, limits=TimeLimits(*administered)))
+@given(GANGS, strategies.tuples(SHORT, SHORT, SHORT), strategies.booleans(), TEAMS)
+def test_limits_hold_and_no_two_gangs_evict_each_other_for_ever(arrivals, administered, preempt, teams):
+    days = Days(core(mode="quick", preempt=preempt, limits=TimeLimits(*administered), **teams))
     for number, (after_s, lasts_s, fields) in enumerate(arrivals):
         days.until(days.now + after_s)
         days.submit(gang(f"g{number}", **fields), lasts_s)

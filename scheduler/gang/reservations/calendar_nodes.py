@@ -1,10 +1,11 @@
 """Chooses the nodes of an advance reservation, or finds why it can't have any."""
 
-from collections.abc import Mapping, Set
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 import numpy as np
 
+from scheduler.gang.tenants import cluster_models
 from scheduler.model import node_admission
 from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.model.causes import Cause
@@ -29,7 +30,7 @@ class Circumstances:
     """
 
     taken: Mapping[str, str]
-    own: Set[str]
+    own: frozenset[str]
     busy: Mapping[int, int]
     started: bool
 
@@ -87,11 +88,15 @@ def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: l
         for rows in filter(None, (admissions.rows_of(fleet, name) for name in domains)):
             inside[rows] = True
         mask &= inside
-    gpus = {
-        row: sum(not wanted.gpu_model or gpu_models.is_called(gpu.model.name, wanted.gpu_model) for gpu in node.gpus)
-        for row, node in enumerate(fleet.nodes)
-        if mask[row]
-    }
+    product = cluster_models.of(fleet).named(wanted.gpu_model) if wanted.gpu_model else None
+    by_shape = [
+        sum(
+            gpu.model.name == product or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
+            for gpu in shape.machine.gpus
+        )
+        for shape in fleet.shapes
+    ]
+    gpus = {row: by_shape[fleet.shape[row]] for row in np.flatnonzero(mask).tolist()}
     return {row: count for row, count in gpus.items() if count or not (wanted.gpus or wanted.gpu_model)}
 
 

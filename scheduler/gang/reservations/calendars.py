@@ -56,9 +56,10 @@ def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry]
         if other.booking and _conflicts(wanted, other.booking, today)
         for node in other.booking.nodes
     }
-    own, busy = frozenset(had.nodes if had else ()), _busy(state, wanted) if wanted.gpus else {}
-    given = calendar_nodes.Circumstances(taken, own, busy, started=wanted.start <= today)
+    given = calendar_nodes.Circumstances(taken, frozenset(had.nodes if had else ()), {}, started=wanted.start <= today)
     nodes = calendar_nodes.choose(wanted, state.snapshot, given)
+    if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):  # else no gang need be read
+        nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=_busy(state, wanted)))
     if isinstance(nodes, Cause):
         return Entry(wanted, had, nodes)
     return Entry(wanted, Booking(wanted.start, wanted.end, wanted.tenant, nodes))

@@ -16,6 +16,7 @@ from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements, searches
 from scheduler.placement.evictions import preemption, victim_search
+from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import bulk, snapshots
 
 End = tuple[float, Sequence[snapshots.Grant]]
@@ -64,9 +65,22 @@ def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.
     """Yield the gangs that are past their starvation deadline and lack capacity, in turn."""
     quick, patience_s = state.config.mode == "quick", state.config.patience_s
     entries = state.queue.past_deadline(now) if quick else state.queue.in_order()
+    booked_out: dict[queues.Shape, bool] = {}
     for entry in state.in_turn(entries) if quick or patience_s else ():
         if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
-            yield entry
+            if entry.shape not in booked_out:
+                booked_out[entry.shape] = _waits_for_calendar(state, entry.gang)
+            if not booked_out[entry.shape]:
+                yield entry
+
+
+def _waits_for_calendar(state: machine_state.MachineState, gang: gangs.Gang) -> bool:
+    """Return whether a gang can't start before an advance reservation ends. Others must not starve behind it meanwhile."""
+    nodes = {node for each in state.calendar_against(gang) for node in each.nodes}
+    if not nodes:
+        return False
+    idle = node_capacity.empty_fleet(state.scoring.topology)
+    return not engine.fits(idle, gangs.closed_to(gang, nodes), state.scoring, state.tiers)
 
 
 def lacks_capacity(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
@@ -77,13 +91,15 @@ def lacks_capacity(state: machine_state.MachineState, entry: queues.Waiting) -> 
 def in_vain(state: machine_state.MachineState) -> bool:
     """Return whether the owner can no longer start on the reserved nodes.
 
-    One of them is down, or all are empty and the gang was refused even so: a device failed, or other pods are there.
+    One of them is down or in an advance reservation, or all are empty and the gang was refused even so: a device failed, or other pods are there.
     """
     reserved, fleet = state.reservations.starving, state.scoring.topology
     if reserved is None or not reserved.nodes:
         return False
     rows = [fleet.row.get(name, -1) for name in reserved.nodes]
     if any(row < 0 or not state.snapshot.up[row] for row in rows):
+        return True
+    if any(not each.nodes.isdisjoint(reserved.nodes) for each in state.calendar_against(reserved.owner)):
         return True
     entry = state.queue.waiting.get(reserved.owner.name)
     if entry is None or not entry.shape.blocked or any(map(state.held.on_node, rows)):

@@ -3,6 +3,8 @@
 import asyncio
 import time
 
+import pytest
+
 from scheduler.common.apiserver import timestamps
 from scheduler.documents.kinds import reservations
 from scheduler.model import names
@@ -54,6 +56,9 @@ def test_a_maintenance_window_evicts_names_and_ends_across_a_restart(tmp_path, m
         town.end("stays")
         await asyncio.sleep(30)
         assert condition(town, "pdu", "Ready")[:2] == ("True", "Active")
+        loop = town.home.scheduler.loop
+        starts_at = loop.expected["default/job-moves"].median - loop.clock() + time.time()
+        assert starts_at == pytest.approx(timestamps.seconds(booked["end"]), abs=1)
 
         await asyncio.sleep(600)
         assert scenarios.running(town) == {"moves"} and status(town, "pdu")["phase"] == "Ended"

@@ -42,6 +42,25 @@ def test_a_job_is_stopped_at_its_limit_and_stays_so_under_the_next_leader(tmp_pa
     scenarios.run(tmp_path, monkeypatch, play, time_limit="10m")
 
 
+def test_a_tenant_inherits_its_limit_and_a_new_one_applies_to_what_runs(tmp_path, monkeypatch):
+    async def play(town):
+        own = {"org": {}, "batch": {"parent": "org"}, "serving": {"parent": "org", "timeLimit": "0s"}}
+        for name, spec in own.items():
+            town.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec | {"namespaces": ["default"]}})
+        await asyncio.sleep(2)
+        for name in ("batch", "serving"):
+            town.submit(Gang(name, "job", 1, 4, tenant=name))
+        await asyncio.sleep(100)
+        assert scenarios.running(town) == {"batch", "serving"}
+        town.patch("tenants.muster.dev", "org", {"spec": {"timeLimit": "2m"}})
+        await asyncio.sleep(60)
+        assert scenarios.running(town) == {"serving"}
+        await asyncio.sleep(300)
+        assert scenarios.running(town) == {"serving"} and town.made["serving"] == 1
+
+    scenarios.run(tmp_path, monkeypatch, play, time_limit="5m")
+
+
 def test_a_higher_priority_waits_for_the_minimum_runtime_and_says_so(tmp_path, monkeypatch):
     async def play(town):
         town.submit(Gang("low", "job", 1, 8))
