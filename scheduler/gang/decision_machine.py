@@ -277,7 +277,6 @@ class Machine(machine_state.MachineState):
                 return True
             case events.CalendarChanged(wanted, epoch_s):
                 calendars.update(self, wanted, epoch_s)
-                self.queue.forget()
                 return True
             case events.RunTimesRestored(known):
                 self.runs.restore(known)

@@ -203,15 +203,28 @@ class Queue:
             shape.blocked, shape.refusal = False, None
             shape.last_answer = shape.last_question = -1, None
 
-    def regroup(self, by_tenant: bool, by_run_time: bool | None = None) -> None:
-        """Keep the shapes of tenants, or of run times, apart from now on, or no more; None leaves that as it is."""
-        wanted = by_tenant, self.by_run_time if by_run_time is None else by_run_time
-        if wanted != (self.by_tenant, self.by_run_time):
-            (self.by_tenant, self.by_run_time), self.shapes = wanted, {}
-            self.of_tenant = Counter()
-            for _, _, entry in self._order:
-                entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
-                self._join(entry)
+    def regroup(self, by_tenant: bool) -> None:
+        """Keep the shapes of tenants apart from now on, or no more."""
+        if by_tenant != self.by_tenant:
+            self.by_tenant = by_tenant
+            self._reshape()
+
+    def follow_calendar(self, by_run_time: bool) -> None:
+        """Advance reservations have changed: ask all shapes again. They stay refused, so a starving gang keeps its nodes."""
+        if by_run_time != self.by_run_time:
+            self.by_run_time, refusals = by_run_time, [entry.shape.refusal for _, _, entry in self._order]
+            self._reshape()
+            for (_, _, entry), refusal in zip(self._order, refusals, strict=True):
+                entry.shape.refusal = refusal
+        for shape in self.shapes.values():
+            shape.blocked, shape.asked = False, -1
+            shape.last_answer = shape.last_question = -1, None
+
+    def _reshape(self) -> None:
+        self.shapes, self.of_tenant = {}, Counter()
+        for _, _, entry in self._order:
+            entry.shape = self._shape(entry.gang, entry.shape.lasts_s)
+            self._join(entry)
 
     def heads(self, free_gpus: int) -> list[Head]:
         """Return a heap of the shapes that are not closed, by their first gangs."""

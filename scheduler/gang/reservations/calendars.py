@@ -35,7 +35,7 @@ def review(state: machine_state.MachineState) -> None:
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
     made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
     state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
-    state.queue.regroup(state.queue.by_tenant, bool(state.reservations.of(Purpose.CALENDAR)))
+    state.queue.follow_calendar(bool(state.reservations.of(Purpose.CALENDAR)))
 
 
 def try_out(state: machine_state.MachineState, wanted: AdvanceReservation, epoch_s: float) -> Entry:

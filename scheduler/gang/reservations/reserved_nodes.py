@@ -91,7 +91,8 @@ def lacks_capacity(state: machine_state.MachineState, entry: queues.Waiting) -> 
 def in_vain(state: machine_state.MachineState) -> bool:
     """Return whether the owner can no longer start on the reserved nodes.
 
-    One of them is down or in an advance reservation, or all are empty and the gang was refused even so: a device failed, or other pods are there.
+    One of them is down or in an advance reservation, or all are empty and the gang was refused even so: a device failed,
+    or other pods are there.
     """
     reserved, fleet = state.reservations.starving, state.scoring.topology
     if reserved is None or not reserved.nodes:

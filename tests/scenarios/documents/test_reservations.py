@@ -9,7 +9,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.documents.kinds import reservations
 from scheduler.model import names
 from scheduler.record import replays
-from tests.support import scenarios
+from tests.support import clocks, days, scenarios, towns
 from tests.support.towns import Gang
 
 RESERVATIONS = "reservations.muster.dev"
@@ -64,7 +64,12 @@ def test_a_maintenance_window_evicts_names_and_ends_across_a_restart(tmp_path, m
         assert scenarios.running(town) == {"moves"} and status(town, "pdu")["phase"] == "Ended"
         assert replays.replay(tmp_path / "log").difference is None
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", audit_folder=str(tmp_path / "log"))
+    async def lived():
+        async with days.lived_in(tmp_path, "hgx-h100=3", {"audit_folder": str(tmp_path / "log")}) as town:
+            await play(town)
+
+    towns.quiet_scheduler(monkeypatch, looks_ahead=True)
+    clocks.run(lived(), monkeypatch)
 
 
 def test_a_tenant_keeps_its_nodes_and_a_conflict_is_refused(tmp_path, monkeypatch):
