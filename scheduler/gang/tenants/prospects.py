@@ -1,0 +1,75 @@
+"""Rules out, by one walk up the tree, that a waiting gang has any victim.
+
+A search for victims reads all running gangs. With a thousand tenants that wait, nearly all such searches would find none.
+"""
+
+import math
+from dataclasses import dataclass, field
+
+from scheduler.gang import holdings, quotas
+from scheduler.gang.tenants.tenant_trees import ROOT
+from scheduler.model import gangs
+
+
+@dataclass(slots=True, eq=False)
+class Prospects:
+    """The best that any victim offers; valid until a gang starts or ends.
+
+    Attributes
+    ----------
+    lowest : dict of tenant to int
+        The lowest priority of its gangs that may be preempted.
+    shares : dict of node to dict of priority to (float, float)
+        The highest share that a child of the node keeps without one such gang that borrows: without past use, and with it.
+    """
+
+    ledger: quotas.Ledger
+    now: float
+    lowest: dict[str, int] = field(default_factory=dict)
+    shares: dict[str, dict[int, tuple[float, float]]] = field(default_factory=dict)
+
+    def may_have_victims(self, gang: gangs.Gang) -> bool:
+        """Return False only if `capacity_search.victim_sets` has no gang for it that is within its time limits."""
+        ledger, node = self.ledger, self.ledger.tree[gang.tenant]
+        if self.lowest.get(gang.tenant, math.inf) < gang.priority:
+            return True
+        if ledger.entitled(gang):
+            return any(priority <= gang.priority for priority in self.shares.get(ROOT, ())) or ledger.tree.by_model
+        if not node.is_object or gang.name in ledger.shares.preemptors:
+            return False
+        with_gang = ledger.trial()
+        with_gang.charge(quotas.minimum(gang), +1)
+        for name, parent in zip(node.path, (*node.path[1:], ROOT), strict=True):
+            offers = [best for priority, best in self.shares.get(parent, {}).items() if priority <= gang.priority]
+            present, with_past = self._shares(with_gang, name) if offers else (math.inf, math.inf)
+            if not present or any(present <= theirs and with_past <= their_past for theirs, their_past in offers):
+                return True
+        return False
+
+    def add(self, holding: holdings.Holding) -> None:
+        """Count a running gang. One that can give up single pods counts as if that cost its tenant nothing."""
+        gang, ledger = holding.gang, self.ledger
+        if not (holding.may_leave or gang.protected_pods):
+            return
+        self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.as_victim), gang.as_victim)
+        node = ledger.tree[gang.tenant]
+        if not (node.has_children or ledger.borrows(gang.tenant)):
+            return
+        without = ledger.trial()
+        if not gang.min_member:
+            without.charge(holding.counted(), -1)
+        for name, parent in zip(node.path, (*node.path[1:], ROOT), strict=True):
+            offers = self.shares.setdefault(parent, {})
+            before, (present, with_past) = offers.get(gang.as_victim, (0.0, 0.0)), self._shares(without, name)
+            offers[gang.as_victim] = max(before[0], present), max(before[1], with_past)
+
+    def _shares(self, trial: quotas.Ledger, name: str) -> tuple[float, float]:
+        return self.ledger.shares.as_if(trial.use, name, self.now)
+
+
+def of(ledger: quotas.Ledger, held: holdings.Holdings, now: float) -> Prospects:
+    """Return the prospects among the running gangs."""
+    found = Prospects(ledger, now)
+    for holding in held:
+        found.add(holding)
+    return found
