@@ -261,11 +261,11 @@ class Machine(machine_state.MachineState):
                 return self._topology_changed(compiled, now)
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
-                self.count_tenants(self.scoring.topology)
+                self.count_tenants()
                 return True
             case events.TenantsChanged(tenants):
                 self.config = replace(self.config, tenants=tenants)
-                self.count_tenants(self.scoring.topology)
+                self.count_tenants()
                 for holding in list(self.held):
                     self.held.retime(run_limits.timed(holding, self.limits(holding.gang), now))
                 return True
@@ -895,7 +895,7 @@ class Machine(machine_state.MachineState):
         self.queue.forget()
         self._best.clear()
         if self.config.tenants:
-            self.count_tenants(before)
+            self.follow_cluster()
         rows = compiled.topology.row
         for devices in (self._failed_gpus, self._tainted):
             self._renumber(devices, before, displaced.nodes)

@@ -44,7 +44,7 @@ from scheduler.model.causes import Cause
 from scheduler.placement import alternatives, bandwidths, engine, placements, scorings, searches
 from scheduler.placement.feasibility import node_capacity, role_pools
 from scheduler.placement.packing import separate_shares
-from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots, topologies
+from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots
 
 KNOWN = 1000
 """Kinds of gangs of which the best bandwidth is kept."""
@@ -144,26 +144,34 @@ class MachineState:
         self.snapshot = snapshots.empty(self.scoring.topology)
         self.ledger = quotas.Ledger({})
         if self.config.quotas or self.config.tenants:
-            self.count_tenants(self.scoring.topology)
+            self.count_tenants()
 
-    def count_tenants(self, rows_of: topologies.Topology) -> None:
-        """Resolve the tree of tenants for the present cluster, and count what runs; its grants have the rows of a topology."""
-        config, shares = self.config, self.ledger.shares
+    def count_tenants(self) -> None:
+        """Resolve the tree of tenants for the present cluster, and count what runs."""
+        config, before = self.config, self.ledger
         models = cluster_models.of(self.scoring.topology) if config.tenants else None
         tree = tenant_trees.resolve(config.quotas, config.tenants, models)
-        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares)
-        for holding in self.held:
-            self._book(holding, rows_of)
+        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=before.shares)
+        for holding in self.held:  # during a change of the cluster, the rows of grants are of no use
+            self._book(holding, before.on_models.get(holding.gang.name))
         for gang in self.hidden.values():
             self.ledger.book(gang, +1, self.now)
-        shares.update_all(self.ledger.use, self.now)
+        before.shares.update_all(self.ledger.use, self.now)
         self.queue.regroup(bool(self.ledger.quotas))
 
-    def _book(self, holding: holdings.Holding, rows_of: topologies.Topology) -> None:
-        held: cluster_models.Held = ()
+    def follow_cluster(self) -> None:
+        """Bring the tree of Tenant objects in line with a new topology."""
+        models, use = cluster_models.of(self.scoring.topology), self.ledger.use
+        if (models.gpus, models.weights) == (use.tree.models.gpus, use.tree.models.weights):
+            use.tree = replace(use.tree, models=models)
+        else:
+            self.count_tenants()
+
+    def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
         if self.ledger.tree.fair:
-            held = self.ledger.on_models[holding.gang.name] = cluster_models.held(rows_of, holding.placement.grants)
-        self.ledger.book(holding.counted(), +1, self.now, held)
+            held = cluster_models.held(self.scoring.topology, holding.placement.grants) if held is None else held
+            self.ledger.on_models[holding.gang.name] = held
+        self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
 
     def copy(self, now: float = 0.0) -> Self:
         """Return an independent machine in the same state, which may decide in another thread: its caches are its own.
@@ -803,7 +811,7 @@ class MachineState:
         """Note that a gang holds its grants, which have been taken; unconfirmed ones expire."""
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
-        self._book(holding, self.scoring.topology)
+        self._book(holding)
         self.held.add(run_limits.timed(holding, self.limits(holding.gang), self.now))
 
     def forget_hidden(self, name: str) -> bool:

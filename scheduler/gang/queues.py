@@ -240,6 +240,10 @@ class Queue:
         """Return the first gang of all."""
         return self._order[0][2] if self._order else None
 
+    def last(self) -> Waiting | None:
+        """Return the last gang of all."""
+        return self._order[-1][2] if self._order else None
+
     def in_order(self) -> Iterator[Waiting]:
         """Yield the gangs that wait now, in order; the queue may be changed meanwhile."""
         latest, place = self.added, 0

@@ -104,7 +104,7 @@ class Ledger:
 
     def least(self, gang: gangs.Gang) -> int:
         """Return the GPU milli without which a gang can't start: those of its minimum."""
-        return self.need(_minimum(gang))
+        return self.need(minimum(gang))
 
     def on_model(self, gang: gangs.Gang, model: str) -> int:
         """Return what some pods of a running gang count for one model, or for `ANY`."""
@@ -171,7 +171,7 @@ class Ledger:
         if not self.tree.by_model or need <= 0:
             return found
         has = dict(self._held(had)) if had is not None else {}
-        for needs in self._by_role(_minimum(gang) if had is None else gang):
+        for needs in self._by_role(minimum(gang) if had is None else gang):
             own = self._nearest(gang, {model: milli - has.get(model, 0) for model, milli in needs.items()})
             if own.milli and not (found.model and found.milli >= own.milli):
                 lowest = max((own, found) if found.milli else (own,), key=lambda each: len(self.tree[each.node].path))
@@ -280,8 +280,8 @@ class Ledger:
         idle = self.idle()
         never = idle.excess(gang) if had is None else accounts.NONE
         found = never if never.milli else self.excess(gang, had)
-        minimum = gang.minimum if had is None and self.least(gang) < self.need(gang) else 0
-        causes = quota_causes.of(self.use, gang.tenant, found, need, minimum)
+        pods = gang.minimum if had is None and self.least(gang) < self.need(gang) else 0
+        causes = quota_causes.of(self.use, gang.tenant, found, need, pods)
         return _rejection(gang, found.milli, never.milli > 0, *causes)
 
     def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
@@ -302,14 +302,16 @@ class Ledger:
     def _is_own(self, gang: gangs.Gang) -> bool:
         """Return whether all pods of a gang are within its tenant's nominal quota."""
         use, tenant = self.use, gang.tenant
-        by_role = self._by_role(gang) if self.tree.by_model else []
+        if not self.tree.by_model:
+            return use.is_own(tenant, ANY, self.need(gang))
+        by_role = self._by_role(gang)
         if not use.is_own(tenant, ANY, self.need(gang)) and (not by_role or ANY in self.tree[tenant].stated):
             return False
         return all(any(use.is_own(tenant, *each) for each in needs.items()) for needs in by_role)
 
     def entitled(self, gang: gangs.Gang) -> bool:
         """Return whether the gang can start within its tenant's nominal quota, so that it may reclaim."""
-        return gang.tenant in self.quotas and self._is_own(_minimum(gang))
+        return gang.tenant in self.quotas and self._is_own(minimum(gang))
 
     def scope(self, gang: gangs.Gang) -> accounts.Excess:
         """Return below which node, and of which model, victims give back the quota that a gang lacks."""
@@ -334,7 +336,7 @@ class Ledger:
     def reaches(self, gang: gangs.Gang) -> bool:
         """Return whether a gang could start if its tenant held nothing, and the others no more than is theirs."""
         use, tenant = self.use, gang.tenant
-        by_role = self._by_role(_minimum(gang)) if self.tree.by_model else []
+        by_role = self._by_role(minimum(gang)) if self.tree.by_model else []
         on_models = all(any(use.reaches(tenant, *each) for each in needs.items()) for needs in by_role)
         able = on_models and use.reaches(tenant, ANY, self.least(gang)) and not self.beyond_guarantee(gang)
         return able or not self.quotas
@@ -352,11 +354,16 @@ class Ledger:
             if held := self.use.of(other.tenant, model):
                 trial.use.add(other.tenant, model, -held)
         trial.charge(self.startable(gang), +1)
-        return not trial.allows(other)
+        if same or not self.tree.fair:
+            return not trial.allows(other)
+        found = trial.excess(other)  # a limit that the two do not share is no reason to wait
+        return found.milli > 0 and found.node in (*self.tree[gang.tenant].path, tenant_trees.ROOT)
 
     def exceeds_own(self, gang: gangs.Gang) -> bool:
         """Return whether a gang has to borrow even where its tenant holds nothing else."""
-        return not self.idle()._is_own(_minimum(gang))
+        if self.tree.by_model:
+            return not self.idle()._is_own(minimum(gang))
+        return self.least(gang) > self.tree[gang.tenant].limit().nominal
 
     def goes_before(self, gang: gangs.Gang, other: gangs.Gang, now: float) -> bool:
         """Return whether of two gangs that borrow, and have the same priority, one goes first by its tenant's share."""
@@ -366,7 +373,7 @@ class Ledger:
     def claims(self, gang: gangs.Gang) -> list[str]:
         """Return what an entitled gang reclaims by: the models of its own quota, and `ANY` for a quota that names none."""
         stated = self.tree[gang.tenant].stated
-        models = self.models(_minimum(gang), own=True) if self.tree.by_model else ()
+        models = self.models(minimum(gang), own=True) if self.tree.by_model else ()
         return sorted({model if model in stated else ANY for model in models}) or [ANY]
 
     def is_borrowed(self, running: gangs.Gang, from_tenant: str | None = None, claims: Sequence[str] = (ANY,)) -> bool:
@@ -410,7 +417,7 @@ class Ledger:
         return borrowers
 
 
-def _minimum(gang: gangs.Gang) -> gangs.Gang:
+def minimum(gang: gangs.Gang) -> gangs.Gang:
     """Return the pods without which a gang can't start."""
     return gangs.first(gang, sum(refusals.smallest(gang))) if 0 < gang.min_member < gang.size else gang
 

@@ -29,6 +29,7 @@ from scheduler.gang import (
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.gang.reservations.reserved_capacity import Purpose
+from scheduler.gang.tenants import prospects
 from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
@@ -57,6 +58,7 @@ class Service:
     search_again_at: float = math.inf
     left_quota_to: set[str] = field(default_factory=set)
     _decisions: int = -1
+    _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
 
     def run(self) -> None:
         """Start the gangs that may start.
@@ -332,6 +334,8 @@ class Service:
         refusal = entry.shape.refusal
         if not entry.gang.preempts or (refusal is not None and refusal.reason is reasons.Reason.SLOW):
             return False
+        if state.ledger.tree.fair and self._is_hopeless(entry):
+            return False
         search = victims.Preemptor(state, entry, self.now, self._try)
         if (started := search.preempt()) is not None:
             return started
@@ -341,6 +345,24 @@ class Service:
             return False
         moved = state.config.defragment and not (search.followed or search.holders.held_back) and self._move(entry)
         return moved or (state.config.preempt and search.preempt_with_pods())
+
+    def _is_hopeless(self, entry: queues.Waiting) -> bool:
+        """Return whether it is certain without a search that nothing is preempted or moved for a gang."""
+        state, gang = self.state, entry.gang
+        moves = (
+            state.config.defragment and self.now >= entry.search_after and self.moves_sought < capacity_search.SEARCHES
+        )
+        if moves or state.held.past_soft_limit or state.foreign.least < gang.in_pods:
+            return False
+        version = state.decisions, len(state.held)
+        if self._prospects is None or self._prospects[0] != version:
+            self._prospects = version, prospects.of(state.ledger, state.held, self.now)
+        found = self._prospects[1]
+        if state.foreign.ending:  # it may take their places before gangs of a lower priority do
+            last = state.queue.last()
+            if min(found.lowest_elastic, last.gang.priority if last else math.inf) < gang.priority:
+                return False
+        return not found.may_have_victims(gang)
 
     def _move(self, entry: queues.Waiting) -> bool:
         """Put gangs elsewhere so that another one fits; return whether it started.

@@ -5,7 +5,7 @@ A reservation holds no device. The other modules of this package decide when one
 
 import enum
 import math
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -142,6 +142,7 @@ class Reservations:
     """All reservations of a machine."""
 
     _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
+    _quotas: tuple[dict[str, list[Reservation]], int] | None = field(default=None, compare=False, init=False)
 
     def __iter__(self) -> Iterator[Reservation]:
         return iter([each for by_owner in self._by_purpose.values() if by_owner for each in by_owner.values()])
@@ -166,14 +167,34 @@ class Reservations:
     def add(self, reservation: Reservation) -> None:
         """Add a reservation, in place of the one that its owner has for the same purpose."""
         self._by_purpose[reservation.purpose][reservation.owner.name] = reservation
+        self._changed(reservation.purpose)
 
     def remove(self, purpose: Purpose, owner: str) -> Reservation | None:
         """Remove a reservation and return it; None if there is none."""
+        self._changed(purpose)
         return self._by_purpose[purpose].pop(owner, None)
 
     def reset(self, purpose: Purpose, by_owner: Mapping[str, Reservation] | None = None) -> None:
         """Replace all reservations for a purpose. What `of` has returned before does not change."""
         self._by_purpose[purpose] = dict(by_owner) if by_owner else {}
+        self._changed(purpose)
+
+    def _changed(self, purpose: Purpose) -> None:
+        if purpose is Purpose.QUOTA:
+            self._quotas = None
+
+    def _quota_rivals(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
+        """Return the reservations of quota that a gang may use up: its own tenant's, unless a common limit is near."""
+        every = self._by_purpose[Purpose.QUOTA].values()
+        if not every:
+            return ()
+        if self._quotas is None:
+            self._quotas = {}, max(each.quota or ledger.least(each.owner) for each in every)
+            for each in every:
+                self._quotas[0].setdefault(each.owner.tenant, []).append(each)
+        by_tenant, largest = self._quotas
+        is_near = ledger.use.shared_slack(gang.tenant) < ledger.need(gang) + largest
+        return every if is_near else by_tenant.get(gang.tenant, ())
 
     def expire(self, now: float) -> bool:
         """Remove the reservations that have expired; return whether there were any."""
@@ -235,7 +256,7 @@ class Reservations:
     def quota_against(self, entry: queues.Waiting, ledger: quotas.Ledger, fifo: bool, now: float) -> Reservation | None:
         """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant."""
         gang = entry.gang
-        for each in self._by_purpose[Purpose.QUOTA].values():
+        for each in self._quota_rivals(gang, ledger):
             applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
             applies = applies and not ledger.goes_before(gang, each.owner, now)
             if applies and (gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)):

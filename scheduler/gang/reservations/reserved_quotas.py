@@ -20,14 +20,16 @@ def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
 
     For each tenant: for the first gang that its quota holds back, and for the first one before it that only lacks capacity.
     """
-    if not state.ledger.quotas:
+    tree, fifo = state.ledger.tree, state.config.mode == "fifo"
+    if not state.ledger.quotas or not (tree.limited or fifo):
         return {}
     late: dict[str, list[queues.Waiting]] = {}
     for shape in state.queue.shapes.values():
         entry = shape.head()
         if entry is not None and is_past_deadline(state, entry):
             late.setdefault(entry.gang.tenant, []).append(entry)
-    chosen = (entry for entries in late.values() for entry in _first(state, sorted(entries, key=lambda each: each.key)))
+    limited = (entries for tenant, entries in late.items() if fifo or tree.is_limited(tenant))
+    chosen = (entry for entries in limited for entry in _first(state, sorted(entries, key=lambda each: each.key)))
     return {entry.gang.name: _reservation(state, entry) for entry in chosen}
 
 

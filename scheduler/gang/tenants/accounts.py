@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 
 from scheduler.gang.tenants import tenant_trees
 from scheduler.gang.tenants.specs import ANY
-from scheduler.gang.tenants.tenant_trees import FILE, ROOT
+from scheduler.gang.tenants.tenant_trees import FILE, ROOT, UNLIMITED
 
 Table = MutableMapping[tuple[str, str], int]
 """GPU milli by node and model."""
@@ -91,6 +91,14 @@ class Accounts:
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
+    def shared_slack(self, tenant: str) -> int:
+        """Return how much more the tenant's ancestors allow, at least, whatever the model."""
+        slack = UNLIMITED
+        for name, model in self.tree.bounds(tenant):
+            if name != tenant:
+                slack = min(slack, self.tree[name].limit(model).ceiling - self._load((name, model)))
+        return slack
+
     def reaches(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether a tenant could have so much if it held nothing, and the others no more than is theirs."""
         leaf = self.tree[tenant]
@@ -103,6 +111,8 @@ class Accounts:
     def is_own(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether so much more of a model is within a tenant's nominal quota."""
         node = self.tree[tenant]
+        if model == ANY:
+            return not node.has_children and self.of(tenant) + milli <= node.limit().nominal
         stated = [each for each in (ANY, model) if each in node.stated] or [ANY]
         return not node.has_children and all(
             self.of(tenant, each) + milli <= node.limit(each).nominal for each in stated

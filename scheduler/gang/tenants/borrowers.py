@@ -61,9 +61,7 @@ class Claim:
         )
 
     def _shares(self, name: str) -> tuple[float, float]:
-        use, weight = self._trial.use, self.ledger.tree[name].weight
-        borrowed = use.borrowed(name, weighted=True)
-        return borrowed / weight, (borrowed + round(self.ledger.shares.average(use, name, self.now))) / weight
+        return self.ledger.shares.as_if(self._trial.use, name, self.now)
 
 
 def may_claim(ledger: quotas.Ledger, gang: gangs.Gang) -> bool:

@@ -79,6 +79,11 @@ class Shares:
         past = self.past.get(name)
         return (past.borrowed + round(self.average(use, name, now))) / use.tree[name].weight if past else 0.0
 
+    def as_if(self, use: accounts.Accounts, name: str, now: float) -> tuple[float, float]:
+        """Return the share of a node in trial accounts: without its past use, and with it."""
+        borrowed, weight = use.borrowed(name, weighted=True), use.tree[name].weight
+        return borrowed / weight, (borrowed + round(self.average(use, name, now))) / weight
+
     def rank(self, use: accounts.Accounts, name: str, now: float) -> Rank:
         """Return the place of a node among its siblings."""
         node = use.tree[name]

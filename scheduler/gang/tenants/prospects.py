@@ -19,6 +19,8 @@ class Prospects:
     ----------
     lowest : dict of tenant to int
         The lowest priority of its gangs that may be preempted.
+    lowest_elastic : float
+        The lowest priority of any elastic gang.
     shares : dict of node to dict of priority to (float, float)
         The highest share that a child of the node keeps without one such gang that borrows: without past use, and with it.
     """
@@ -26,6 +28,7 @@ class Prospects:
     ledger: quotas.Ledger
     now: float
     lowest: dict[str, int] = field(default_factory=dict)
+    lowest_elastic: float = math.inf
     shares: dict[str, dict[int, tuple[float, float]]] = field(default_factory=dict)
 
     def may_have_victims(self, gang: gangs.Gang) -> bool:
@@ -49,6 +52,8 @@ class Prospects:
     def add(self, holding: holdings.Holding) -> None:
         """Count a running gang. One that can give up single pods counts as if that cost its tenant nothing."""
         gang, ledger = holding.gang, self.ledger
+        if gang.min_member:
+            self.lowest_elastic = min(self.lowest_elastic, gang.priority)
         if not (holding.may_leave or gang.protected_pods):
             return
         self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.as_victim), gang.as_victim)

@@ -54,6 +54,8 @@ class Node:
     gpu_weights : Mapping of model to float
     is_object : bool
         Whether it has a Tenant object that is in the tree.
+    bounded : tuple of str
+        The models, or `ANY`, that have a ceiling.
     """
 
     path: tuple[str, ...]
@@ -64,6 +66,12 @@ class Node:
     gpu_weights: Mapping[str, float] = field(default_factory=dict)
     is_object: bool = False
     has_children: bool = False
+    bounded: tuple[str, ...] = field(init=False)
+
+    def __post_init__(self) -> None:
+        bounded = tuple(model for model, limit in self.limits.items() if limit.ceiling < UNLIMITED)
+        object.__setattr__(self, "bounded", bounded)
+
     times: time_limits.TimeLimits = time_limits.NONE
 
     def limit(self, model: str = ANY) -> Limit:
@@ -84,6 +92,10 @@ class Tree:
     idle_load : Mapping of (node, model) to int
         What the children of each node withhold while nothing runs.
     problems : Mapping of tenant to tuple of Cause
+    withheld_models : tuple of str
+        The models, or `ANY`, of which some nominal quota is not lent.
+    limited : bool
+        Whether any tenant has `bounds`.
     """
 
     nodes: Mapping[str, Node] = field(default_factory=dict)
@@ -93,6 +105,8 @@ class Tree:
     idle_load: Mapping[tuple[str, str], int] = field(default_factory=dict)
     problems: Mapping[str, tuple[Cause, ...]] = field(default_factory=dict)
     children: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    withheld_models: tuple[str, ...] = ()
+    limited: bool = False
 
     def __getitem__(self, tenant: str) -> Node:
         """Return a node. A tenant that nothing names gets no GPUs if there is a file, and else borrows at the top."""
@@ -102,6 +116,16 @@ class Tree:
         if FILE in self.nodes:
             return Node((tenant, FILE), {ANY: SHUT}, gpu_weights=self.models.weights)
         return Node((tenant,), gpu_weights=self.models.weights)
+
+    def is_limited(self, tenant: str) -> bool:
+        """Return whether a tenant has `bounds`."""
+        node = self[tenant]
+        return bool(node.bounded or self.withheld_models) or any(self.nodes[name].bounded for name in node.path[1:])
+
+    def bounds(self, tenant: str) -> list[tuple[str, str]]:
+        """Return the nodes and models whose limits can hold a tenant back; the cluster's only if quota is not lent."""
+        own = [(name, model) for name in self[tenant].path for model in self[name].bounded]
+        return own + [(ROOT, model) for model in self.withheld_models]
 
     def sides(self, one: str, other: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the paths of two tenants below their lowest common ancestor."""
@@ -135,7 +159,11 @@ def resolve(
         counts = {ANY: sum(builder.models.gpus.values()), **builder.models.gpus}
         nodes[ROOT] = Node((), {model: Limit(ceiling=gpus * WHOLE) for model, gpus in counts.items()})
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
-    return Tree(nodes, builder.models, bool(tenants), by_model, _idle_load(nodes), builder.problems, builder.children)
+    idle = _idle_load(nodes)
+    withheld = tuple(model for name, model in idle if name == ROOT)
+    limited = bool(withheld) or any(node.bounded for node in nodes.values() if node.path)
+    problems, children = builder.problems, builder.children
+    return Tree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
 
 
 def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:

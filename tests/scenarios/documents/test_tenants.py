@@ -24,7 +24,7 @@ async def create(town, **specs):
 
 async def submit(town, tenant, count):
     for _ in range(count):
-        town.submit(towns.Gang(f"{tenant}{len(town.gangs)}", "job", 2, 4, tenant=tenant))
+        town.submit(towns.Gang(f"{tenant}{len(town.made)}", "job", 2, 4, tenant=tenant))
         await asyncio.sleep(2)
     await asyncio.sleep(10)
 
