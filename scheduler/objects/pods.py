@@ -425,7 +425,9 @@ def is_idle(item: JsonObject) -> bool:
 def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
     """Return the fields of a `Pod` that say where it may run."""
     rules = {key: spec[key] for key in RULES if key in spec}
-    compared = ("namespace", "labels") if "affinity" in spec or "topologySpreadConstraints" in spec else ()
+    # Each ungated pod has a node affinity. With its labels in the key, it would never be found in the cache.
+    about_pods = "topologySpreadConstraints" in spec or (spec.get("affinity") or {}).keys() - {"nodeAffinity"}
+    compared = ("namespace", "labels") if about_pods else ()
     own = {key: metadata[key] for key in compared if key in metadata}
     return _read_rules(msgspec.json.encode((own, rules)), _planned(metadata, spec))
 
