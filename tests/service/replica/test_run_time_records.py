@@ -21,7 +21,11 @@ async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
     monkeypatch.setattr(run_time_records, "REST_S", 0.05)
     async with live.cluster(tmp_path) as cluster:
         await cluster.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
-        [record] = [item for item in yaml.safe_load_all(RIGHTS.read_text()) if item["kind"] == "ConfigMap"]
+        [record] = [
+            item
+            for item in yaml.safe_load_all(RIGHTS.read_text())
+            if item["metadata"]["name"] == run_time_records.NAME and item["kind"] == "ConfigMap"
+        ]
         await cluster.api.create(paths.of("v1", "configmaps", "muster-system"), record)
         yield cluster
 
