@@ -1,5 +1,6 @@
 """Where the machines stand: which labels make levels, and the domains of every node."""
 
+import functools
 import itertools
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,8 +16,16 @@ class Paths:
     domains: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
-Reading = tuple[tuple[str, ...], str, str]
-"""The domains of a node by its labels or the fabric file, its NVLink domain, and its TPU slice."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Reading:
+    """The domains of a node by its labels or the fabric file. The nodes of a rack share one, which stands for them all."""
+
+    path: tuple[str, ...]
+    clique: str
+    tpu_slice: str
+
+
+_reading = functools.lru_cache(maxsize=1 << 13)(Reading)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,25 +101,24 @@ def _places(
     machines: Machines, given: Paths, ordered: tuple[str, ...], settled: Container[str], before: NodeDomains
 ) -> NodeDomains:
     known = before.readings if before.read_by == (given, ordered) else {}
-    changed = {name for name, machine in machines.items() if name not in known or known[name][0] is not machine}
-    readings = {
-        name: (machine, _read(machine, given, ordered)) if name in changed else known[name]
-        for name, machine in machines.items()
-    }
-    examples: dict[Reading, str] = {}  # the nodes of a rack read the same, so one stands for all
-    example_of = {name: examples.setdefault(reading, name) for name, (_, reading) in readings.items()}
-    keys, shared = _paths({name: reading for reading, name in examples.items()}, given, ordered)
+    changed = {name for name, machine in machines.items() if (had := known.get(name)) is None or had[0] is not machine}
+    gone = before.readings.keys() - machines.keys()
+    readings = {**known, **{name: (machines[name], _read(machines[name], given, ordered)) for name in changed}}
+    for name in gone:
+        readings.pop(name, None)
+    own = [readings[name][1] for name in machines]
+    keys, shared = _paths(dict.fromkeys(own), given, ordered)
     shared = _made_distinct(shared, machines)
-    paths = {name: shared[example] for name, example in example_of.items()}
+    paths = dict(zip(machines, map(shared.__getitem__, own), strict=True))
 
     # A node can contradict another only by a UUID or by a name, so all others need no check.
     owners = dict(before.owners) if before.readings else {}
-    for name in before.readings.keys() & changed | before.readings.keys() - machines.keys():
+    for name in gone | (before.readings.keys() & changed):
         _disown(owners, name, before.readings[name][0])
     suspects = changed | (before.rejected.keys() & machines.keys())
     suspects |= {owners[gpu.uuid] for name in suspects for gpu in machines[name].gpus if gpu.uuid in owners}
     suspects |= _namesakes(paths, shared.values())
-    checked = {name: path for name, path in paths.items() if name in suspects}
+    checked = {name: paths[name] for name in filter(suspects.__contains__, paths)}
     rejected = dict(_misfits(machines, checked, settled, before.owners))
     for name in checked:
         if name in rejected:
@@ -126,19 +134,19 @@ def _read(machine: nodes.NodeTopology, given: Paths, ordered: Sequence[str]) -> 
     from_file = given.domains.get(machine.name, ("",) * len(given.levels))
     tpu_slice = labels.get(levels.NODE_POOL, "") if levels.TPU_TOPOLOGY in labels else ""
     path = (*from_file, *(levels.domain(machine, labels, key) for key in ordered))
-    return path, levels.domain(machine, labels, levels.CLIQUE), tpu_slice
+    return _reading(path, levels.domain(machine, labels, levels.CLIQUE), tpu_slice)
 
 
 def _paths(
-    readings: Mapping[str, Reading], given: Paths, ordered: tuple[str, ...]
-) -> tuple[list[str], dict[str, tuple[str, ...]]]:
-    """Return the labels that make levels, and the domains of some nodes at these."""
+    readings: Collection[Reading], given: Paths, ordered: tuple[str, ...]
+) -> tuple[list[str], dict[Reading, tuple[str, ...]]]:
+    """Return the labels that make levels, and the domains of some readings at these."""
     every = (*given.levels, *ordered)
-    paths = {name: path for name, (path, _, _) in readings.items()}
+    paths = {reading: reading.path for reading in readings}
     if levels.CLIQUE not in ordered:
-        cliques = {name: clique for name, (_, clique, _) in readings.items()}
+        cliques = {reading: reading.clique for reading in readings}
         every, paths = _with_level(levels.CLIQUE, cliques, every, paths)
-    slices = {name: tpu_slice for name, (_, _, tpu_slice) in readings.items()}
+    slices = {reading: reading.tpu_slice for reading in readings}
     if levels.NODE_POOL not in every and any(slices.values()):
         every, paths = _with_level(levels.NODE_POOL, slices, every, paths)
     used = [any(column) for column in zip(*paths.values(), strict=True)]
@@ -165,8 +173,8 @@ def _namesakes(paths: Mapping[str, tuple[str, ...]], distinct: Collection[tuple[
 
 
 def _with_level(
-    key: str, domains: Mapping[str, str], keys: tuple[str, ...], paths: Mapping[str, tuple[str, ...]]
-) -> tuple[tuple[str, ...], dict[str, tuple[str, ...]]]:
+    key: str, domains: Mapping[Reading, str], keys: tuple[str, ...], paths: Mapping[Reading, tuple[str, ...]]
+) -> tuple[tuple[str, ...], dict[Reading, tuple[str, ...]]]:
     """Add a level with the domain of each node: the finest one at which no domain is torn apart by the levels above it."""
     above: dict[str, tuple[str, ...]] = {}
     for name, domain in domains.items():
@@ -183,7 +191,7 @@ def _common(first: tuple[str, ...], other: tuple[str, ...]) -> tuple[str, ...]:
     return first[: next(differ, min(len(first), len(other)))]
 
 
-def _made_distinct(paths: Mapping[str, tuple[str, ...]], names: Iterable[str]) -> dict[str, tuple[str, ...]]:
+def _made_distinct(paths: Mapping[Reading, tuple[str, ...]], names: Iterable[str]) -> dict[Reading, tuple[str, ...]]:
     """Add the number of the level to a domain whose full name means a node, or a coarser domain on other nodes.
 
     A rack named like a block is no contradiction where its branch has no blocks.
@@ -231,10 +239,8 @@ def _misfits(
             owner |= {gpu.uuid: name for gpu in machines[name].gpus if gpu.uuid}
 
 
-def _steps(path: tuple[str, ...]) -> Iterator[tuple[str, int]]:
-    """Yield the full names of the domains on a path with their levels, as `fabrics.from_paths` names them."""
-    above = ""
-    for level, domain in enumerate(path):
-        if domain:
-            above = f"{above}/{domain}" if above else domain
-            yield above, level
+@functools.lru_cache(maxsize=1 << 13)
+def _steps(path: tuple[str, ...]) -> tuple[tuple[str, int], ...]:
+    """Return the full names of the domains on a path with their levels, as `fabrics.from_paths` names them."""
+    present = [level for level, domain in enumerate(path) if domain]
+    return tuple(zip(itertools.accumulate(filter(None, path), "{}/{}".format), present, strict=True))

@@ -4,7 +4,7 @@ Their controller sees the node when Muster does, so pods that have waited for it
 Muster reads no DaemonSets: what one will ask for is taken from its pod on another node with GPUs.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from scheduler.cluster import mirror, world
 from scheduler.objects import nodes, pods
@@ -24,8 +24,8 @@ def expected(names: Collection[str], known: world.World, before: Nodes) -> Itera
         return
     indexed = known.indexed
     samples = {uid: pod for uid, keys in indexed.of_daemons.items() if (pod := _sample(keys, known))}
-    unbound = (pod for keys in indexed.of_daemons.values() for pod in indexed.of(keys & indexed.waiting))
-    there = (*unbound, *(pod for name in names for pod in indexed.on_node(name)))
+    bound = (pod for name in names for pod in indexed.on_node(name) if pod.owner.kind == "DaemonSet")
+    there = (*indexed.of(indexed.unbound_daemons), *bound)
     served = {(pod.node or pod.pinned, pod.owner.uid) for pod in there if not (pod.claims or pod.gone)}
     for node in filter(None, map(known.live.node, sorted(names))):
         lacking = (pod for uid, pod in sorted(samples.items()) if (node.name, uid) not in served)
@@ -33,17 +33,12 @@ def expected(names: Collection[str], known: world.World, before: Nodes) -> Itera
         yield from ((node.name, pod) for pod in lacking if _may_run(pod, node) and not (was and _may_run(pod, was)))
 
 
-def _sample(keys: Set[mirror.Key], known: world.World) -> pods.Pod | None:
-    """Return the first of some pods that runs on a node with GPUs. Usually that is the first of all, so none are sorted."""
-
-    def suits(key: mirror.Key) -> bool:
-        pod = known.store["pods"][key]
-        machine = known.live.machine(pod.node)
-        return machine is not None and bool(machine.topology.gpus) and not (pod.claims or pod.gone)
-
-    first = min(keys)
-    found = first if suits(first) else min(filter(suits, keys), default=None)
-    return None if found is None else known.pod(found)
+def _sample(keys: Iterable[mirror.Key], known: world.World) -> pods.Pod | None:
+    """Return the first of some pods that runs on a node with GPUs."""
+    for pod in filter(None, map(known.pod, keys)):
+        if not (pod.claims or pod.gone) and (machine := known.live.machine(pod.node)) and machine.topology.gpus:
+            return pod
+    return None
 
 
 def _may_run(pod: pods.Pod, node: nodes.Node) -> bool:

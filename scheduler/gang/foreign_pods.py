@@ -307,7 +307,7 @@ class ForeignPods:
         if pod is None or pod.taken is None:
             return None
         if (row := self._rows.get(pod.node, pod.taken.node)) != pod.taken.node:
-            pod = self._by_holder[holder] = replace(pod, taken=replace(pod.taken, node=row))
+            pod = self._by_holder[holder] = pod.having(pod.taken.on(row), pod.yields)
         return pod.taken
 
     def gpus_on(self, node: str, in_use: bool = False) -> int:

@@ -84,15 +84,7 @@ class NodeShape:
 
         Never more than their PCIe slots carry; 0 without GPUs or NICs.
         """
-        wires = self.tables.wires
-        near: set[int] = set()
-        slots = 0
-        for gpu in range(self.gpus):
-            if mask >> gpu & 1:
-                usable = [(apart, n) for n, apart in enumerate(wires.nic_distance[gpu]) if wires.nic_mbps[n]]
-                near.update(n for apart, n in usable if apart == min(usable)[0])
-                slots += wires.slot_mbps[gpu]
-        return min(slots, sum(wires.nic_mbps[n] for n in near))
+        return self.tables.nic_bandwidth(mask)
 
     @property
     def best_table(self) -> NDArray[np.uint16]:

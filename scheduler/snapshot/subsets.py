@@ -41,6 +41,7 @@ class Subsets:
         self._best: dict[tuple[int, int], int] = {}
         self._rings: dict[int, tuple[int, ...]] = {}
         self._nics: dict[tuple[int, int, int], int] = {}
+        self._nic_bandwidths: dict[int, int] = {}
 
     @cached_property
     def sizes(self) -> Ints:
@@ -111,6 +112,18 @@ class Subsets:
         if (k, free) not in self._best:
             self._best[k, free] = self._search(k, free)
         return self._best[k, free]
+
+    def nic_bandwidth(self, mask: int) -> int:
+        """Return the MB/s of the NICs nearest to the GPUs of a mask, at most what their PCIe slots carry."""
+        if mask not in self._nic_bandwidths:
+            wires, gpus = self.wires, [gpu for gpu in range(self.gpus) if mask >> gpu & 1]
+            near: set[int] = set()
+            for gpu in gpus:
+                usable = [(apart, n) for n, apart in enumerate(wires.nic_distance[gpu]) if wires.nic_mbps[n]]
+                near.update(n for apart, n in usable if apart == min(usable)[0])
+            slots = sum(wires.slot_mbps[gpu] for gpu in gpus)
+            self._nic_bandwidths[mask] = min(slots, sum(wires.nic_mbps[n] for n in near))
+        return self._nic_bandwidths[mask]
 
     def ring(self, mask: int) -> tuple[int, ...]:
         """Return the GPUs of `mask` along their best ring."""

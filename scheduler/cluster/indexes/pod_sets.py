@@ -1,5 +1,6 @@
 """The pods of a cluster by namespace, node and label."""
 
+import bisect
 from collections.abc import Container, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
@@ -21,15 +22,18 @@ class PodSets:
     ----------
     waiting : set of key
         Pods without a node that may still get one.
-    of_daemons : dict of UID to set of key
-        The pods of each DaemonSet.
+    of_daemons : dict of UID to list of key
+        The pods of each DaemonSet, sorted.
+    unbound_daemons : set of key
+        Those of them that are `waiting`.
     _by_label : dict of label to dict of value to set of key
         Only for labels that a selector has asked for: many others have a value for each pod.
     """
 
     store: mirror.Mirror
     waiting: set[mirror.Key] = field(default_factory=set)
-    of_daemons: Sets = field(default_factory=dict)
+    of_daemons: dict[str, list[mirror.Key]] = field(default_factory=dict)
+    unbound_daemons: set[mirror.Key] = field(default_factory=set)
     _by_namespace: Sets = field(default_factory=dict)
     _by_node: Sets = field(default_factory=dict)
     _by_label: dict[str, Sets] = field(default_factory=dict)
@@ -53,7 +57,18 @@ class PodSets:
             if not (pod.node or pod.gone):
                 (self.waiting.add if there else self.waiting.discard)(key)
             if pod.owner.kind == "DaemonSet":
-                enter(self.of_daemons, pod.owner.uid, key, there)
+                self._enter_daemon(pod.owner.uid, key, there)
+
+    def _enter_daemon(self, owner: str, key: mirror.Key, there: bool) -> None:
+        (self.unbound_daemons.add if there and key in self.waiting else self.unbound_daemons.discard)(key)
+        keys = self.of_daemons.setdefault(owner, [])
+        place = bisect.bisect_left(keys, key)
+        if keys[place : place + 1] == [key]:
+            del keys[place]
+        if there:
+            keys.insert(place, key)
+        if not keys:
+            del self.of_daemons[owner]
 
     def of(self, keys: Set[mirror.Key]) -> list[pods.Pod]:
         """Return some pods, by name."""

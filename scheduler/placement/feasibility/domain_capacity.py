@@ -255,21 +255,26 @@ class Family:
 @lru_cache(maxsize=8)
 def family(fabric_tree: trees.CompiledTree) -> Family:
     """Return children and orders of a tree, computed once per tree."""
-    children: list[list[int]] = [[] for _ in fabric_tree.names]
-    paths: list[tuple[str, ...]] = []
+    names = fabric_tree.names
+    children: dict[int, list[int]] = {}
     for vertex, parent in enumerate(fabric_tree.parent.tolist()):
-        if parent >= 0:
-            children[parent].append(vertex)
-        paths.append((*paths[parent], fabric_tree.names[vertex]) if parent >= 0 else (fabric_tree.names[vertex],))
-    alphabet = np.empty(len(paths), dtype=np.int64)
-    alphabet[sorted(range(len(paths)), key=paths.__getitem__)] = np.arange(len(paths))
-    node = np.full(len(paths), -1, dtype=np.int64)
+        children.setdefault(parent, []).append(vertex)
+    by_names, stack = [], [0]
+    while stack:
+        by_names.append(vertex := stack.pop())
+        if vertex in children:
+            stack += sorted(children[vertex], key=names.__getitem__, reverse=True)
+    alphabet = np.empty(len(names), dtype=np.int64)
+    alphabet[by_names] = np.arange(len(names))
+    node = np.full(len(names), -1, dtype=np.int64)
     node[fabric_tree.vertex] = np.arange(len(fabric_tree.vertex))
-    leaf = np.zeros(0, dtype=np.int64)
-    rows = tuple([np.array(own, dtype=np.int64) if own else leaf for own in children])
-    above_nodes = np.ones(len(paths), dtype=np.bool_)
+    own: list[tuple[int, ...]] = [()] * len(names)
+    rows = [np.zeros(0, dtype=np.int64)] * len(names)
+    for vertex in children.keys() - {-1}:
+        own[vertex], rows[vertex] = tuple(children[vertex]), np.array(children[vertex], dtype=np.int64)
+    above_nodes = np.ones(len(names), dtype=np.bool_)
     above_nodes[fabric_tree.parent[1:][node[1:] < 0]] = False
-    return Family(tuple(map(tuple, children)), rows, tuple(above_nodes.tolist()), alphabet, node)
+    return Family(tuple(own), tuple(rows), tuple(above_nodes.tolist()), alphabet, node)
 
 
 def common(fabric_tree: trees.CompiledTree, first: int, last: int) -> int:
