@@ -133,7 +133,10 @@ class Product:
         return [*hooks, *(sites.manifest("ownership.yaml") if self.site.tainted else ())]
 
     def leads(self) -> bool:
-        return self.site.ready() and self.metrics()["muster_leader", ()] == 1.0
+        """Return whether the replica is ready and leads; while it starts or takes over it may not answer."""
+        with contextlib.suppress(OSError):
+            return self.site.ready() and self.metrics()["muster_leader", ()] == 1.0
+        return False
 
 
 async def _drop_pods(api: client.Client) -> None:
