@@ -155,7 +155,12 @@ async def cold_start(waiting: int = WAITING) -> tuple[float, str]:
         add_gang(cluster, f"waits-{number}", [""] * GANG_PODS)
     with tempfile.TemporaryDirectory() as folder, unchecked():
         settings = config.Config(audit_folder=folder)
-        async with term(app.Scheduler(settings, RecordTable(cluster.items), "first"), 1):
+        api = RecordTable(cluster.items)
+        async with term(app.Scheduler(settings, api, "first"), 1), asyncio.timeout(PATIENCE_S):
+            while (
+                not all("status" in record for record in api.records.values()) or len(api.records) < RUNNING + waiting
+            ):
+                await asyncio.sleep(1.0)
             await at_rest()
         for path, ended in ((still.PODS, GANG_PODS), (still.CLAIMS, GANG_PODS), (RECORDS, 1)):
             del cluster.items[path][:ended]
