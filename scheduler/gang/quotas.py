@@ -6,7 +6,6 @@ then mixes these models, no limit is exceeded.
 """
 
 import bisect
-from collections import ChainMap
 from collections.abc import Iterable, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -89,7 +88,7 @@ class Ledger:
 
     def trial(self) -> "Ledger":
         """Return a ledger for `charge` alone, at no cost; it is valid until this one changes."""
-        used, guaranteed, use = ChainMap({}, self.used), ChainMap({}, self.guaranteed), self.use.trial()
+        used, guaranteed, use = accounts.Overlay({}, self.used), accounts.Overlay({}, self.guaranteed), self.use.trial()
         return Ledger(self.quotas, used, guaranteed=guaranteed, use=use, shares=self.shares, on_models=self.on_models)
 
     def idle(self) -> "Ledger":
@@ -118,7 +117,9 @@ class Ledger:
         held = self.on_models.get(gang.name, ())
         if self.tree.fair and gang.name not in self.on_models:
             weights = self.tree[gang.tenant].gpu_weights
-            dearest = max(sorted(self.models(gang)), key=weights.__getitem__, default=None)
+            usable = (self.tree.models.usable(role.request) for role in gang.roles)
+            models = self.models(gang) if self.tree.by_model else frozenset[str]().union(*usable)
+            dearest = max(sorted(models), key=weights.__getitem__, default=None)
             held = ((dearest, 1),) if dearest else ()
         self._count(gang, sign, held)
 

@@ -123,9 +123,12 @@ class Service:
                 continue
             key, turn, shape = heapq.heappop(heads)
             entry = shape.head()
-            if entry is None or shape.closed(snapshot.free_gpus) or self._held_back(entry):
+            if entry is None or shape.closed(snapshot.free_gpus):
                 continue
             standing = self.state.standing(entry.gang, entry.key)
+            # With many tenants, capacity is gone before it is the turn of most borrowers: their quotas are not read.
+            if not (standing > key and self.state.ledger.tree.fair) and self._held_back(entry):
+                continue
             if standing > key:
                 heapq.heappush(heads, (standing, turn, shape))
                 continue

@@ -184,17 +184,18 @@ class Reservations:
             self._quotas = None
 
     def _quota_rivals(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
-        """Return the reservations of quota that a gang may use up: its own tenant's, unless a common limit is near."""
+        """Return the reservations of quota that a gang may use up: its own tenant's, and those below a limit that is near."""
         every = self._by_purpose[Purpose.QUOTA].values()
         if not every:
             return ()
         if self._quotas is None:
             self._quotas = {}, max(each.quota or ledger.least(each.owner) for each in every)
             for each in every:
-                self._quotas[0].setdefault(each.owner.tenant, []).append(each)
-        by_tenant, largest = self._quotas
-        is_near = ledger.use.shared_slack(gang.tenant) < ledger.need(gang) + largest
-        return every if is_near else by_tenant.get(gang.tenant, ())
+                for node in ledger.tree[each.owner.tenant].path:
+                    self._quotas[0].setdefault(node, []).append(each)
+        below, largest = self._quotas
+        node = ledger.use.highest_near(gang.tenant, ledger.need(gang) + largest)
+        return below.get(node, ()) if node else every
 
     def expire(self, now: float) -> bool:
         """Remove the reservations that have expired; return whether there were any."""

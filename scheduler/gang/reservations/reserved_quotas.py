@@ -3,11 +3,17 @@
 In mode ``fifo`` that is every gang, so no gang of a tenant goes before an earlier one of the same tenant.
 """
 
+import functools
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from scheduler.gang import machine_state, queues
 from scheduler.gang.reservations.reserved_capacity import Purpose, Reservation
+from scheduler.gang.tenants import tenant_trees
+from scheduler.model import gangs
+
+Ends = dict[str, list[tuple[float, gangs.Gang]]]
+"""For each node of the tree of tenants: the running gangs below it, in the order of their expected ends."""
 
 
 def update(state: machine_state.MachineState) -> None:
@@ -30,7 +36,8 @@ def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
             late.setdefault(entry.gang.tenant, []).append(entry)
     limited = (entries for tenant, entries in late.items() if fifo or tree.is_limited(tenant))
     chosen = (entry for entries in limited for entry in _first(state, sorted(entries, key=lambda each: each.key)))
-    return {entry.gang.name: _reservation(state, entry) for entry in chosen}
+    ends = functools.cache(lambda: _ends(state))
+    return {entry.gang.name: _reservation(state, entry, ends) for entry in chosen}
 
 
 def is_past_deadline(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
@@ -71,29 +78,36 @@ def _own_nodes(state: machine_state.MachineState, entry: queues.Waiting) -> Rese
     return own if own is not None and own.nodes else None
 
 
-def _reservation(state: machine_state.MachineState, entry: queues.Waiting) -> Reservation:
+def _reservation(state: machine_state.MachineState, entry: queues.Waiting, ends: Callable[[], Ends]) -> Reservation:
     gang, before = entry.gang, state.reservations.of(Purpose.QUOTA).get(entry.gang.name)
     if state.config.mode != "quick":
         needed_at = -math.inf
     elif state.ledger.allows(gang):
         needed_at = own.needed_at if (own := _own_nodes(state, entry)) else -math.inf
     else:
-        needed_at = before.needed_at if before and state.now < before.needed_at else _free_at(state, entry)
+        needed_at = before.needed_at if before and state.now < before.needed_at else _free_at(state, entry, ends())
     quota, borrows = entry.shape.least_milli, state.ledger.exceeds_own(gang)
     return Reservation(Purpose.QUOTA, gang, entry.key, quota=quota, borrows=borrows, needed_at=needed_at)
 
 
-def _free_at(state: machine_state.MachineState, entry: queues.Waiting) -> float:
-    """Return when enough gangs are expected to have ended, of its tenant and of those that borrow."""
-    gang, trial = entry.gang, state.ledger.trial()
-    counted = [(holding, holding.counted()) for holding in state.held]
-    ends = [
-        (state.expected_end(holding), holding.decision, own)
-        for holding, own in counted
-        if own.tenant == gang.tenant or trial.borrows(own.tenant)
-    ]
-    for end, _, own in sorted(ends, key=lambda other: other[:2]):
-        trial.charge(own, -1)
-        if trial.allows(gang):
-            return end
+def _ends(state: machine_state.MachineState) -> Ends:
+    ends = sorted(
+        (state.expected_end(holding), holding.decision, row, holding) for row, holding in enumerate(state.held)
+    )
+    below: Ends = {}
+    for end, _, _, holding in ends:
+        own = holding.counted()
+        for node in (*state.ledger.tree[own.tenant].path, tenant_trees.ROOT):
+            below.setdefault(node, []).append((end, own))
+    return below
+
+
+def _free_at(state: machine_state.MachineState, entry: queues.Waiting, ends: Ends) -> float:
+    """Return when enough gangs are expected to have ended, of its tenant and of those that borrow below the same limit."""
+    gang, ledger, trial = entry.gang, state.ledger, state.ledger.trial()
+    for end, own in ends.get(ledger.use.highest_near(gang.tenant, ledger.least(gang)), ()):
+        if own.tenant == gang.tenant or ledger.borrows(own.tenant):
+            trial.charge(own, -1)
+            if trial.allows(gang):
+                return end
     return -math.inf

@@ -3,14 +3,24 @@
 from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self, TypeVar
 
 from scheduler.gang.tenants import tenant_trees
 from scheduler.gang.tenants.specs import ANY
-from scheduler.gang.tenants.tenant_trees import FILE, ROOT, UNLIMITED
+from scheduler.gang.tenants.tenant_trees import FILE, ROOT
+
+K = TypeVar("K")
 
 Table = MutableMapping[tuple[str, str], int]
 """GPU milli by node and model."""
+
+
+class Overlay(ChainMap[K, int]):
+    """Changes above a table that stays as it is. `ChainMap.get` would take most of the time of a search for victims."""
+
+    def get(self, key: K, default: Any = None) -> Any:
+        own, base = self.maps
+        return own[key] if key in own else base.get(key, default)
 
 
 class Excess(NamedTuple):
@@ -49,7 +59,7 @@ class Accounts:
 
     def trial(self) -> "Accounts":
         """Return accounts whose changes do not reach these, at no cost; they are valid until these change."""
-        return Accounts(self.tree, ChainMap({}, self.used), ChainMap({}, self.load), ChainMap({}, self.within))
+        return Accounts(self.tree, Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within))
 
     def of(self, node: str, model: str = ANY) -> int:
         """Return what a node and those below it hold."""
@@ -91,13 +101,13 @@ class Accounts:
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
-    def shared_slack(self, tenant: str) -> int:
-        """Return how much more the tenant's ancestors allow, at least, whatever the model."""
-        slack = UNLIMITED
+    def highest_near(self, tenant: str, milli: int) -> str:
+        """Return the highest ancestor with a limit that so much more would exceed, on any model; else the tenant."""
+        found = tenant
         for name, model in self.tree.bounds(tenant):
-            if name != tenant:
-                slack = min(slack, self.tree[name].limit(model).ceiling - self._load((name, model)))
-        return slack
+            if self._load((name, model)) + milli > self.tree[name].limit(model).ceiling:
+                found = name
+        return found
 
     def reaches(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether a tenant could have so much if it held nothing, and the others no more than is theirs."""
@@ -148,6 +158,9 @@ class ByTenant(MutableMapping[str, int]):
 
     def __getitem__(self, tenant: str) -> int:
         return self._milli[tenant]
+
+    def get(self, tenant: str, default: Any = None) -> Any:
+        return self._milli.get(tenant, default)
 
     def __setitem__(self, tenant: str, milli: int) -> None:
         self._use.add(tenant, ANY, milli - self._milli.get(tenant, 0))

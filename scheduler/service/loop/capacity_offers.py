@@ -128,9 +128,14 @@ def _first(core: decision_machine.Machine) -> str:
     return head.gang.name if head else ""
 
 
+def _rivals(core: decision_machine.Machine) -> int:
+    """Return how many tenants wait, where their shares decide who is first."""
+    return len(core.queue.of_tenant) if core.ledger.tree.fair else 0
+
+
 def _fleet(core: decision_machine.Machine) -> int:
     """Return a number that changes with what is free, and with who is first."""
-    return hash((core.snapshot.version, _first(core)))
+    return hash((core.snapshot.version, _first(core), _rivals(core)))
 
 
 def _state(core: decision_machine.Machine) -> int:
@@ -138,4 +143,4 @@ def _state(core: decision_machine.Machine) -> int:
     starving = core.reservations.starving
     kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
     timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_limit)
-    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, timed, _first(core)))
+    return hash((core.snapshot.version, core.decisions, frozenset(core.budgets.items()), kept, timed, _fleet(core)))
