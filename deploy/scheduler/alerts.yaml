@@ -95,6 +95,15 @@ groups:
           summary: "{{ $value }} objects of {{ $labels.kind }} can't be read and are left out"
           description: The log names each of them and what is wrong with it (object left out).
 
+      - alert: MusterDocumentRefused
+        expr: min by (cluster, kind, name) (muster_document_accepted) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.name }} is refused"
+          description: Its last accepted version stays in force. kubectl muster doctor names the field that is wrong.
+
       - alert: MusterNodesLeftOut
         expr: max by (cluster) (muster_rejected_nodes) > 0
         for: 15m

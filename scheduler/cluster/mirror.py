@@ -45,6 +45,8 @@ class Kind:
         The server has it always: an answer of 404 is trouble and not absence.
     spare : bool
         It only makes plans better: the start waits for one try to list it, since the scheduler may lack the right.
+    binding : bool
+        With `spare`: its objects forbid something, so the start goes on without them only if the permission is missing.
     missing : callable
         Returns what a deleted object is while it may come back, None for one that is gone at once.
     label : str
@@ -65,12 +67,17 @@ class Kind:
     read: Callable[[dict[str, Any]], Any]
     required: bool = False
     spare: bool = False
+    binding: bool = field(default=False, kw_only=True)
     missing: Callable[[Any], Any] = lambda _: None
     label: str = ""
     can_wait: Callable[[dict[str, Any]], bool] = lambda _: False
     skimmed: type | None = None
     is_idle: Callable[[dict[str, Any]], bool] = lambda _: False
     twin: Callable[[bytes, dict[str, Any], Callable[[dict[str, Any]], Any]], Any] = lambda *_: None
+
+    def is_given_up(self, failure: watch.Interrupted) -> bool:
+        """Return whether the start goes on without this kind after its first list has failed."""
+        return self.spare and (failure.forbidden or not self.binding)
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,7 +257,7 @@ class Mirror:
             try:
                 async for event in events:
                     is_new = kind.name not in self.served or kind.name not in self._synced
-                    if kind.spare and isinstance(event, watch.Interrupted) and is_new:
+                    if isinstance(event, watch.Interrupted) and is_new and kind.is_given_up(event):
                         self._refused(kind, event.cause)
                         return False
                     # A server that is away says nothing of what it has.

@@ -48,7 +48,13 @@ class File:
 
     def parse(self, text: str) -> Any:
         """Return the value of a text, or raise BadInput."""
-        return self.kind.read(document.parse(str(self.path), text, interfaces.DocumentError))
+        try:
+            return self.kind.read(document.parse(str(self.path), text, interfaces.DocumentError))
+        except bad_input.BadInput:
+            raise
+        except Exception as error:  # a defect of a reader would end every replica for as long as the file is there
+            problem = f"can't be read ({type(error).__name__}: {error})"
+            raise interfaces.DocumentError(problem, file=str(self.path)) from error
 
     async def reread(self) -> bool:
         """Read the file again; return whether another version is in force now."""

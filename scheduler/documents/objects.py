@@ -72,6 +72,9 @@ class Objects(Generic[Value]):
             self.kind.check(name, value, {other: each.value for other, each in accepted.items() if other != name})
         except bad_input.BadInput as error:
             return self.kind.refusal(name, error)
+        except Exception as error:  # a defect of a reader would end every replica for as long as the object exists
+            log.exception("document not read", kind=self.kind.name, name=name)
+            return f"{self.kind.name} {name}: can't be read ({type(error).__name__}); the scheduler's log has the cause"
         accepted[name] = Version(metadata["uid"], metadata.get("generation", 0), spec, value)
         return ""
 

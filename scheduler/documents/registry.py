@@ -17,5 +17,7 @@ KINDS: tuple[interfaces.Kind[Any], ...] = (
 
 RESOURCES = {kind: kind.resource for kind in KINDS if kind.resource is not None}
 
-WATCHED = tuple(mirror.Kind(each.name, (each.path(),), mirror.raw, spare=True) for each in RESOURCES.values())
+WATCHED = tuple(
+    mirror.Kind(each.name, (each.path(),), mirror.raw, spare=True, binding=True) for each in RESOURCES.values()
+)
 """Spare: a scheduler that was upgraded before its CRDs and RBAC permissions has to start."""

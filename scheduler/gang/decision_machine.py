@@ -130,7 +130,8 @@ class Machine(machine_state.MachineState):
 
     def assign(self, assignment: scoring_policies.Assignment) -> None:
         """Score by other policies from now on, without serving the queue."""
-        self.scoring = self.scoring.assigned(assignment)
+        in_tree = self.config.tenants if assignment.tenants else ()
+        self.scoring = self.scoring.assigned(assignment, {each.name: self.lineage(each.name) for each in in_tree})
         self.queue.forget()
         self._best.clear()
 
@@ -266,6 +267,8 @@ class Machine(machine_state.MachineState):
             case events.TenantsChanged(tenants):
                 self.config = replace(self.config, tenants=tenants)
                 self.count_tenants()
+                if self.scoring.assignment.tenants:
+                    self.assign(self.scoring.assignment)
                 for holding in list(self.held):
                     self.held.retime(run_limits.timed(holding, self.limits(holding.gang), now))
                 return True
@@ -890,7 +893,7 @@ class Machine(machine_state.MachineState):
     def _topology_changed(self, compiled: scorings.Scoring, now: float) -> bool:
         """Move to another fleet: what is still there stays, by node name."""
         before = self.scoring.topology
-        self.scoring = compiled.assigned(self.scoring.assignment)
+        self.scoring = compiled.assigned(self.scoring.assignment, self.scoring.ancestors)
         displaced = fleet_changes.carry_over(self, compiled.topology)
         self.queue.forget()
         self._best.clear()

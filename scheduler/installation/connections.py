@@ -13,7 +13,7 @@ from pathlib import Path
 import aiohttp
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
-from scheduler.installation import device_protection, node_findings, ownership_findings
+from scheduler.installation import device_protection, document_findings, node_findings, ownership_findings
 from scheduler.installation.findings import Finding
 from scheduler.model import names, reasons
 
@@ -69,6 +69,11 @@ async def examine(installation: Installation, now: datetime.datetime) -> AsyncIt
             yield await check(installation, now)
         except errors.FAILED as error:
             yield unanswered(subject, error, api)
+    try:
+        async for finding in document_findings.examine(api, installation.namespace):
+            yield finding
+    except errors.FAILED as error:
+        yield unanswered(document_findings.SUBJECT, error, api)
     subject = "driver"
     try:
         nodes = await node_findings.read(api, installation.namespace)

@@ -17,6 +17,7 @@ import orjson
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths
+from scheduler.documents import registry
 from scheduler.installation import connections
 from scheduler.installation.findings import Finding
 from scheduler.kubectl import health_checks
@@ -34,6 +35,7 @@ OBJECTS = {
     "statefulsets": ("apps/v1", "statefulsets", True),
     "leases": ("coordination.k8s.io/v1", "leases", True),
     "gangplacements": (names.API_VERSION, names.PLURAL, False),
+    **{each.plural: (names.API_VERSION, each.plural, False) for each in registry.RESOURCES.values()},
     "resourceslices": (paths.RESOURCE, "resourceslices", False),
     "deviceclasses": (paths.RESOURCE, "deviceclasses", False),
     "devicetaintrules": (paths.RESOURCE, "devicetaintrules", False),

@@ -1,6 +1,6 @@
 """A policy compiled for a fleet and a target workload: what the engine asks when it has to choose."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -65,6 +65,8 @@ class Scoring:
         That of the cluster; `for_gang` has the others.
     compiled_with : ScoringPolicy or None
         What `policy` was before an assignment, and is again when that names none for the cluster.
+    ancestors : mapping of tenant to tenants
+        Each with those above it, the nearest first; a tenant without a policy has that of the nearest with one.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -78,6 +80,7 @@ class Scoring:
     _by_tie: NDArray[np.intp] = field(init=False)
     assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
     compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
+    ancestors: Mapping[str, tuple[str, ...]] = field(default_factory=dict, kw_only=True)
     _others: dict[str, "Scoring"] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
@@ -86,7 +89,10 @@ class Scoring:
     def for_gang(self, gang: gangs.Gang) -> "Scoring":
         """Return the scoring under the policy that a gang names if that exists, else its tenant's, else the cluster's."""
         named = self.assignment.named
-        name = gang.policy if gang.policy in named else self.assignment.tenants.get(gang.tenant)
+        if not named:
+            return self
+        inherited = filter(None, map(self.assignment.tenants.get, self.ancestors.get(gang.tenant, (gang.tenant,))))
+        name = gang.policy if gang.policy in named else next(inherited, None)
         if name is None:
             return self
         if name not in self._others:
@@ -96,16 +102,16 @@ class Scoring:
     def fresh(self) -> "Scoring":
         """Return the same scoring with caches of its own, for another snapshot or thread."""
         same = self._under(self.policy)
-        same.assignment, same.compiled_with = self.assignment, self.compiled_with
+        same.assignment, same.ancestors, same.compiled_with = self.assignment, self.ancestors, self.compiled_with
         return same
 
-    def assigned(self, assignment: scoring_policies.Assignment) -> "Scoring":
+    def assigned(self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]) -> "Scoring":
         """Return the scoring of the same fleet under other policies."""
-        if assignment == self.assignment:
+        if (assignment, ancestors) == (self.assignment, self.ancestors):
             return self
         first, cluster = self.compiled_with or self.policy, assignment.cluster
         other = self._under(scoring_policies.ScoringPolicy.model_validate(cluster) if cluster else first)
-        other.assignment, other.compiled_with = assignment, first
+        other.assignment, other.ancestors, other.compiled_with = assignment, ancestors, first
         return other
 
     def _under(self, chosen: scoring_policies.ScoringPolicy) -> "Scoring":

@@ -20,7 +20,8 @@ class AppliesTo(pydantic.BaseModel):
         False, description="Whether it is the default of the cluster, in place of --policy. Only one policy may be."
     )
     tenants: tuple[Annotated[str, pydantic.Field(min_length=1)], ...] = pydantic.Field(
-        (), description="Tenants whose default it is. A tenant may be listed in one policy."
+        (),
+        description="Tenants whose default it is, also for the tenants below them. Only one policy may list a tenant.",
     )
 
 

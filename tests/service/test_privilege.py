@@ -17,6 +17,7 @@ import pytest
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.documents import registry
 from scheduler.model import names
 from scheduler.service.replica import run_time_records
 from tests.live import sites, teams, work
@@ -48,6 +49,11 @@ FOREIGN = (
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
 )
 """Kinds of which only the right to watch them matters here."""
+
+SPECS = {
+    "Reservation": {"maintenance": True, "domains": ["cluster"], "start": "2099-01-01T00:00:00Z", "duration": "1h"}
+}
+"""For examples that the webhook would refuse in this cluster."""
 
 SYNTHETIC = "resourceclaims/binding"
 """No request: the server asks for this right when an allocation is written. See the last test."""
@@ -82,7 +88,7 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
         made = sites.of(home)
         made.start(("kueue",))
         made.stop_muster()
-        made.start_muster("--preempt", "execute")
+        made.start_muster("--preempt", "execute", "--policy", "scheduler/policies/muster.yaml")
         yield made
 
 
@@ -103,6 +109,7 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
         await completed(team)
         await killed_half_way(team)
         await evicted(team)
+        await documents_accepted(team)
         await team.empty()
         await team.until(lambda: run_times_written(team), within_s=run_time_records.REST_S + 30)
     finally:  # a step that failed most likely lacked a right: that is what has to be told
@@ -112,6 +119,21 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
     unused = {right for right in rights("rbac.yaml", "kueue.yaml") - asked if right[1] != SYNTHETIC}
     assert unused == not_here(team.site)
     assert {call.namespace for call in calls if call.resource == "leases"} == {sites.SPACE}
+
+
+async def documents_accepted(team: teams.Team) -> None:
+    """An example of each kind of document gets its status."""
+    examples = [item for path in sorted((sites.DEPLOY / "examples").iterdir()) for item in sites.manifest(str(path))]
+    for kind, resource in registry.RESOURCES.items():
+        item = next(item for item in examples if item["kind"] == kind.name)
+        path = resource.path(item["metadata"]["name"])
+        await team.api.create(resource.path(), item | {"spec": SPECS.get(kind.name, item["spec"])})
+
+        async def has_status(path: str = path) -> bool:
+            return "status" in await team.api.get(path)
+
+        await team.until(has_status)
+        await team.api.delete(path)
 
 
 async def run_times_written(team: teams.Team) -> bool:

@@ -81,10 +81,14 @@ class Deleted:
 
 @dataclass(frozen=True, slots=True)
 class Interrupted:
-    """The server could not be reached or refused; the watch goes on after `wait_s`."""
+    """The server could not be reached or refused; the watch goes on after `wait_s`.
+
+    It is `forbidden` if an RBAC permission is missing, which no further try mends.
+    """
 
     cause: str
     wait_s: float
+    forbidden: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +197,7 @@ async def follow(
     read = _read if skimmed is None else _skimming(skimmed)
     restores, expected = api.restores, True  # the last watch ended as expected, by its time limit
     while True:
-        asked_s, began = None, time.monotonic()
+        asked_s, began, forbidden = None, time.monotonic(), False
         try:
             if version and not expected and api.restores == restores:
                 await _note_restore(api, path, version, params)
@@ -230,7 +234,7 @@ async def follow(
         except errors.ApiError as error:
             if error.missing and not version:
                 raise
-            cause, asked_s = str(error), error.retry_after_s
+            cause, asked_s, forbidden = str(error), error.retry_after_s, error.status == 403
             if error.expired or error.missing:
                 version = ""
         except errors.UNANSWERED as error:
@@ -241,7 +245,7 @@ async def follow(
         wait_s = (
             0.0 if failures == 1 and not version and asked_s is None else max(asked_s or 0.0, PAUSES.pause_s(failures))
         )
-        yield Interrupted(cause, wait_s)
+        yield Interrupted(cause, wait_s, forbidden)
         await asyncio.sleep(wait_s)
 
 

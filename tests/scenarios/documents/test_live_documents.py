@@ -10,16 +10,23 @@ import yaml
 
 from scheduler.common import bad_input
 from scheduler.documents import files
+from scheduler.installation import document_findings
 from scheduler.record import replays
 from scheduler.service import config
 from scheduler.web import document_review
 from tests.scenarios.documents.policy_objects import POLICIES, SPREAD, TYPO, accepted, apply, nodes_of_three
 from tests.support import live, scenarios
+from tests.testbed.embedded import failure, pages
 
 
 def metric(town, kind, name):
     registry: prometheus_client.CollectorRegistry = town.home.scheduler.meters.registry
     return registry.get_sample_value("muster_document_accepted", {"kind": kind, "name": name})
+
+
+async def doctor(town):
+    findings = document_findings.examine(town.home.api, config.Config().namespace)
+    return [(finding.verdict, finding.observation) async for finding in findings]
 
 
 def recorded(town):
@@ -39,6 +46,7 @@ def test_a_policy_is_changed_mistyped_and_deleted_across_restarts(tmp_path, monk
             assert verdict == "False" and metric(town, "ScoringPolicy", "ours") == 0
             assert message.startswith("ScoringPolicy ours, field spec.pods") and "bandwith" in message
             assert message.endswith("Generation 1 stays in force.")
+            assert await doctor(town) == [("fail", message)]
             assert await nodes_of_three(town) == 3
             assert replays.replay(tmp_path / "log").difference is None
             await town.restart()
@@ -67,10 +75,29 @@ def test_a_second_policy_for_the_cluster_waits_until_the_first_is_gone(tmp_path,
 def test_without_the_crd_the_scheduler_works(tmp_path, monkeypatch):
     async def play(town):
         assert await nodes_of_three(town) == 1
-        assert POLICIES not in town.home.scheduler.loop.known.store.served
+        [(verdict, text)] = await doctor(town)
+        assert verdict == "warn" and POLICIES in text
 
     monkeypatch.setattr(live, "DOCUMENT_CRDS", [])
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
+
+
+@pytest.mark.parametrize(("code", "in_force"), [(403, "muster"), (503, "ours")])
+def test_a_start_waits_for_the_documents_unless_it_may_not_list_them(tmp_path, monkeypatch, code, in_force):
+    async def play(town):
+        await apply(town, "ours", {"appliesTo": {"cluster": True}})
+        listed, failures = pages.listed, [code] * 2
+
+        def failing(store, target, params):
+            if target.kind.storage == POLICIES and failures:
+                raise failure.Failure(failures.pop(), "Refused", "not now")
+            return listed(store, target, params)
+
+        monkeypatch.setattr(pages, "listed", failing)
+        await town.restart()
+        assert scenarios.machine(town).scoring.policy.metadata.name == in_force
+
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def policy(rule):
@@ -114,12 +141,14 @@ def test_a_file_is_followed_and_its_last_good_version_outlasts_a_restart(tmp_pat
         assert present(scenarios.machine(town)) == first
         assert await becomes(second) == second
         assert await becomes(wrong) == second
-        assert recorded(town)[option + files.PROBLEM].startswith(f"{path}, line ")
+        [(verdict, text)] = await doctor(town)
+        assert verdict == "fail" and text.startswith(f"{path}, line ")
         await town.restart()
         assert present(scenarios.machine(town)) == second
         assert metric(town, made(first)["kind"], str(path)) == 0
         assert await becomes(first) == first
         assert recorded(town) == {option: path.read_text()}
+        assert await doctor(town) == [("ok", "1 document is in force")]
 
     scenarios.run(tmp_path, monkeypatch, play)
 

@@ -63,6 +63,18 @@ def test_a_workload_goes_before_its_tenant_and_the_tenant_before_the_cluster(tmp
     scenarios.run(tmp_path, monkeypatch, play, THREE, audit_folder=str(tmp_path / "log"))
 
 
+def test_the_example_applies_to_the_tenants_below_the_one_that_it_lists(tmp_path, monkeypatch):
+    async def play(town):
+        for item in yaml.safe_load_all((live.CRD.parent / "examples/scoring-policy.yaml").read_text()):
+            await apply(town, item["metadata"]["name"], item["spec"])
+        assert (await pair(town, "a"))["policy"] == "tight"
+        for name, spec in (("research", {"quotas": [{"nominal": 8}]}), ("default", {"parent": "research"})):
+            town.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec})
+        assert (await pair(town, "b"))["policy"] == "fast-links"
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
 async def ask(town, path, *items, **more):
     scheduler = town.home.scheduler
     explainer = explanation.Explainer("test", scheduler.present, scheduler.decisions, scheduler.past)

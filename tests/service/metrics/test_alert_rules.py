@@ -46,6 +46,7 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
     "MusterDeviceConflict": {"muster_device_conflicts_total": (0, 1)},
     "MusterFencedWrites": {"muster_fenced_writes_total": (0, 1)},
     "MusterObjectsUnreadable": {'muster_mirror_unreadable_objects{kind="pods"}': (0, 1)},
+    "MusterDocumentRefused": {'muster_document_accepted{kind="Quotas",name="quotas.yaml"}': (1, 0)},
     "MusterNodesLeftOut": {"muster_rejected_nodes": (0, 1)},
     "MusterExtenderSlow": {**slow("muster_extender_duration_seconds", "0.1", 'verb="filter",')},
     "MusterTurnsSlow": {**slow("muster_turn_duration_seconds", "1")},

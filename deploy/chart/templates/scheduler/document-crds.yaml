@@ -268,7 +268,8 @@ spec:
                       may be.
                     type: boolean
                   tenants:
-                    description: Tenants whose default it is. A tenant may be listed in one policy.
+                    description: Tenants whose default it is, also for the tenants below them. Only one policy may
+                      list a tenant.
                     type: array
                     items:
                       type: string

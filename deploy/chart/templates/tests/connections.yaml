@@ -20,6 +20,9 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements]
     verbs: [list]
+  - apiGroups: [muster.dev]
+    resources: {{ include "muster.documentResources" . }}
+    verbs: [list]
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices, resourceclaims, devicetaintrules]
     verbs: [list]
@@ -62,6 +65,10 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [muster-scheduler]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [muster-accepted-documents]
     verbs: [get]
   # The API server forwards the request as it calls the webhook.
   - apiGroups: [""]

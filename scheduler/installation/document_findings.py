@@ -1,0 +1,37 @@
+"""Whether the documents that administrators have applied are the ones in force."""
+
+from collections.abc import AsyncIterator
+
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.documents import definitions, files, registry
+from scheduler.installation.findings import Finding
+from scheduler.model import names, reasons
+
+SUBJECT = "documents"
+
+
+async def examine(api: client.Client, namespace: str) -> AsyncIterator[Finding]:
+    """Yield a finding for each refused document and for missing CRDs, or one that counts those in force."""
+    verdicts, missing = [], []
+    for resource in registry.RESOURCES.values():
+        listed = await errors.ignore_not_found(api.list(resource.path()))
+        if listed is None:
+            missing.append(resource.name)
+        for item in listed[0] if listed else ():
+            conditions = (item.get("status") or {}).get("conditions") or ()
+            for each in (each for each in conditions if each["type"] == definitions.ACCEPTED):
+                remedy = f"kubectl edit {resource.name} {item['metadata']['name']}"
+                verdicts.append((each["message"] if each["status"] == "False" else "", remedy))
+    record = await errors.ignore_not_found(api.get(paths.of("v1", "configmaps", namespace, files.RECORD)))
+    data = (record or {}).get("data") or {}
+    for kind in (kind for kind in registry.KINDS if kind.option in data):
+        remedy = f"correct the file, or scheduler.documents.{kind.option}; its last accepted version stays in force"
+        verdicts.append((data.get(kind.option + files.PROBLEM, ""), remedy))
+    refused = [Finding(SUBJECT, "fail", problem, remedy) for problem, remedy in verdicts if problem]
+    for finding in refused:
+        yield finding
+    if verdicts and not refused:
+        yield Finding(SUBJECT, "ok", f"{reasons.counted(len(verdicts), 'document is', 'documents are')} in force")
+    if missing and await errors.ignore_not_found(api.get(paths.of(names.API_VERSION, names.PLURAL), limit="1")):
+        remedy = "upgrade the chart, or apply deploy/scheduler/document-crds.yaml"
+        yield Finding(SUBJECT, "warn", f"the server has no {', '.join(missing)}", remedy)
