@@ -1,4 +1,4 @@
-"""The ``Quotas`` and ``Faults`` documents of a replay."""
+"""The ``Quotas``, ``Tenant`` and ``Faults`` documents of a replay."""
 
 from pathlib import Path
 from typing import Annotated, Literal
@@ -7,7 +7,8 @@ import pydantic
 
 from scheduler.common import bad_input, document
 from scheduler.gang import queue_config
-from scheduler.policies import quota_documents
+from scheduler.gang.tenants import specs
+from scheduler.policies import quota_documents, tenant_documents
 from simulator import faults
 from simulator.fleet import cluster_queues
 from simulator.trace import content
@@ -64,6 +65,34 @@ def quotas(path: Path) -> tuple[queue_config.Quota, ...]:
     if queues := [queue for part in parts for queue in cluster_queues.listed(part)]:
         return cluster_queues.quotas(parts[0], queues)
     return quota_documents.read(path, SettingsError)
+
+
+def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[specs.Tenant, ...]]:
+    """Read Tenant objects, with at most one quota document among them; else as `quotas` does.
+
+    Raises
+    ------
+    SettingsError
+    """
+    if not any(_has_tenant(part.value) for part in content.file_parts(path, SettingsError)):
+        return quotas(path), ()
+    rows: tuple[queue_config.Quota, ...] = ()
+    found: dict[str, specs.Tenant] = {}
+    for source in document.read_objects(path, SettingsError):
+        if isinstance(source.value, dict) and source.value.get("kind") == "Quotas" and not rows:
+            rows = quota_documents.checked(source)
+            continue
+        tenant = tenant_documents.checked(source)
+        if found.setdefault(tenant.name, tenant) is not tenant:
+            raise source.fault(("metadata", "name"), "two tenants have this name", tenant.name, "merge them")
+    return rows, tuple(found[name] for name in sorted(found))
+
+
+def _has_tenant(value: object) -> bool:
+    if not isinstance(value, dict):
+        return False
+    items = value.get("items")
+    return value.get("kind") == tenant_documents.KIND or (isinstance(items, list) and any(map(_has_tenant, items)))
 
 
 def broken(path: Path) -> faults.Faults:

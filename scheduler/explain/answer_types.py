@@ -289,13 +289,19 @@ class Devices(Value, frozen=True):
     held_by_driver: int = 0
 
 
-class Tenant(Value, frozen=True):
-    """What a tenant holds, and how many of its gangs run and wait; GPUs in thousandths."""
+class Tenant(Value, frozen=True, omit_defaults=True):
+    """What a tenant holds, and how many of its gangs run and wait; GPUs in thousandths.
+
+    `nominal` is in whole GPUs. It and `borrowed_milli` are left out without quotas, and `share` without Tenant objects.
+    """
 
     tenant: str
     gpu_milli: int
     running: int
     waiting: int
+    nominal: int | None = None
+    borrowed_milli: int | None = None
+    share: float | None = None
 
 
 class Fragment(Value, frozen=True):

@@ -11,6 +11,7 @@ from scheduler.cluster import fleet
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, unavailable_gpus
 from scheduler.gang import quotas
+from scheduler.gang.tenants import summaries
 from scheduler.model import devices, gangs
 from scheduler.snapshot import snapshots
 
@@ -216,7 +217,7 @@ def _largest(snapshot: snapshots.Snapshot) -> Iterator[int]:
 def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
     """Yield what the tenants have that the caller may see; a tenant's gangs of other namespaces count too."""
     milli, running, waiting = Counter[str](), Counter[str](), Counter[str]()
-    shown = explainer.tenants()
+    shown, loop = explainer.tenants(), explainer.loop
     for tracked in explainer.seen():
         gang = tracked.workload.gang
         if gang is None:
@@ -230,8 +231,15 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
     for tenant in sorted({*running, *waiting}):
         if shown is not None and tenant not in shown:
             continue
+        own = summaries.of(loop.machine, tenant, loop.clock()) if loop.machine.ledger.quotas else None
         yield answer_types.Tenant(
-            tenant=tenant, gpu_milli=milli[tenant], running=running[tenant], waiting=waiting[tenant]
+            tenant=tenant,
+            gpu_milli=milli[tenant],
+            running=running[tenant],
+            waiting=waiting[tenant],
+            nominal=own.nominal if own else None,
+            borrowed_milli=round(own.borrowed * quotas.WHOLE) if own else None,
+            share=round(own.share, 1) if own and loop.machine.ledger.tree.fair else None,
         )
 
 

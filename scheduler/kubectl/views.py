@@ -151,7 +151,12 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     if answer["tenants"]:
         paper.line()
         rows = [[o["tenant"], f"{o['gpuMilli'] / 1000:g}", o["running"], o["waiting"]] for o in answer["tenants"]]
-        paper.table(["TENANT", "GPUS", "RUNNING", "WAITING"], rows)
+        heads = ["TENANT", "GPUS", "RUNNING", "WAITING"]
+        for head, key, unit in (("NOMINAL", "nominal", 1), ("BORROWED", "borrowedMilli", 1000), ("SHARE", "share", 1)):
+            if answer["tenants"][0].get(key) is not None:
+                heads.append(head)
+                rows = [[*row, f"{own[key] / unit:g}"] for row, own in zip(rows, answer["tenants"], strict=True)]
+        paper.table(heads, rows)
     if answer["nodes"]:
         paper.line()
         heads = ["NODE", "DOMAIN", "GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "CPU", "MEMORY", "GANGS"]

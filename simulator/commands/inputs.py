@@ -23,10 +23,13 @@ with lazy_imports.deferred():
     from scheduler import policies
     from scheduler.common import bad_input, document
     from scheduler.gang import events, queue_config
+    from scheduler.gang.tenants import cluster_models, specs, tenant_trees
+    from scheduler.messages import tenant_messages
     from scheduler.model import fabrics, graph_exports
     from scheduler.placement import scoring_policies
     from scheduler.placement.pricing import targets
     from scheduler.policies import reservation_documents
+    from scheduler.snapshot import topologies
     from simulator import faults, scenario, settings
     from simulator.collectives import runtimes
     from simulator.commands import console
@@ -157,7 +160,9 @@ OPTIONS = [
     click.option(
         "--preempt", is_flag=True, help="Higher priorities evict lower ones; tenants reclaim what others borrow."
     ),
-    click.option("--quota", type=click.Path(path_type=Path), help="Quotas document."),
+    click.option(
+        "--quota", type=click.Path(path_type=Path), help="Tenant objects, a Quotas document, or ClusterQueues of Kueue."
+    ),
     click.option("--min-runtime", **DURATION, help="A job that has run for less is not preempted."),
     click.option(
         "--soft-time-limit", **DURATION, help="A job that has run for longer is preempted when another waits."
@@ -289,9 +294,9 @@ def read(given: Arguments) -> Inputs:
     console.note(machines.link_notes(fleet.nodes()))
     if made is not None and given.queue not in ("fifo", "skip"):
         console.note([summary.declarations(made)])
-    quotas = settings.quotas(given.quota) if given.quota else ()
+    quotas, tenants = read_tenants(given.quota, fleet)
     if made is not None and not given.keep_impossible:
-        refuse_without_quota(made, quotas)
+        refuse_without_quota(made, quotas, tenants)
     return Inputs(
         given=given,
         fleet=fleet,
@@ -301,6 +306,7 @@ def read(given: Arguments) -> Inputs:
             given.preempt,
             patience_s=given.patience,
             least_bandwidth=given.least_bandwidth,
+            tenants=tenants,
             limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
         ),
         broken=settings.broken(given.faults) if given.faults else faults.Faults(),
@@ -359,7 +365,20 @@ def refuse_impossible(trace: jobs.Trace, path: Path, fleet: fabrics.Fabric) -> N
     )
 
 
-def refuse_without_quota(trace: jobs.Trace, quotas: Sequence[queue_config.Quota]) -> None:
+def read_tenants(
+    path: Path | None, fleet: fabrics.Fabric
+) -> tuple[tuple[queue_config.Quota, ...], tuple[specs.Tenant, ...]]:
+    """Read the file of ``--quota``, and say what the statuses of its Tenant objects would report."""
+    quotas, tenants = settings.tenants(path) if path else ((), ())
+    if tenants:
+        tree = tenant_trees.resolve(quotas, tenants, cluster_models.of(topologies.compile_topology(fleet)))
+        console.note([f"Tenant {name}: {tenant_messages.describe(own)}." for name, own in tree.problems.items()])
+    return quotas, tenants
+
+
+def refuse_without_quota(
+    trace: jobs.Trace, quotas: Sequence[queue_config.Quota], tenants: Sequence[specs.Tenant] = ()
+) -> None:
     """Refuse a trace with tenants that have no quota where others have: their jobs would never start, and count nowhere.
 
     Raises
@@ -367,7 +386,7 @@ def refuse_without_quota(trace: jobs.Trace, quotas: Sequence[queue_config.Quota]
     TraceError
         Names those tenants, and those that only the quotas know.
     """
-    known = {quota.tenant for quota in quotas}
+    known = {quota.tenant for quota in quotas} | {tenant.name for tenant in tenants}
     without = [tenant for tenant in trace.tenants if tenant not in known]
     if not quotas or not without:
         return

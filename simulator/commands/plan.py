@@ -64,7 +64,7 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
 @click.option("--fleet", "fleets_", multiple=True, help="Preset, Fleet document, node list or dump; each is a column.")
 @click.option("--add", multiple=True, metavar="MACHINE=N", help="Machines beside those of the fleet; each is a column.")
 @click.option("--load", "loads", multiple=True, type=float, help="So many times as many jobs; each is a column.")
-@click.option("--quota", "quotas", multiple=True, help="Quotas document; each is a column.")
+@click.option("--quota", "quotas", multiple=True, help="Tenant objects or a Quotas document; each file is a column.")
 @click.option(
     "--queue",
     "queues",
@@ -202,9 +202,9 @@ class Reading:
             console.refuse("--fleet: name the fleet: a preset, a file or a dump")
         fleet = purchases.with_machines(fleets.read(source, rack_nodes=self.given["rack_nodes"]), chosen("add", {}))
         quota, broken = chosen("quota"), chosen("faults")
-        tenants = settings.quotas(Path(quota)) if quota else ()
+        quotas, tenants = inputs.read_tenants(Path(quota) if quota else None, fleet)
         trace = self.trace(fleet, list(chosen("add", {})))
-        inputs.refuse_without_quota(trace, tenants)
+        inputs.refuse_without_quota(trace, quotas, tenants)
         failing = settings.broken(Path(broken)) if broken else faults.Faults()
         windows = tuple(_window(outage, fleet, trace) for outage in chosen("outages", ()))
         return cases.Case(
@@ -214,10 +214,11 @@ class Reading:
             policy=policies.load(chosen("policy", "muster")),
             queue=queue_config.QueueConfig(
                 chosen("queue", "skip"),
-                tenants,
+                quotas,
                 bool(chosen("preempt", False)),
                 patience_s=chosen("patience_s", 0.0),
                 least_bandwidth=chosen("least_bandwidth", 0),
+                tenants=tenants,
             ),
             broken=replace(failing, maintenance=(*failing.maintenance, *windows)),
             runtime=runtimes.by_name(self.given["runtime"], self.given["recorded_on"]),
@@ -304,7 +305,7 @@ class _Planner:
         self.proposed = quota_proposals.proposed(today.trace, machine_terms.models(today.fleet).total())
         if spec.propose_quotas:
             self.made.append(
-                replace(today, name=quota_proposals.NAME, queue=replace(today.queue, quotas=self.proposed))
+                replace(today, name=quota_proposals.NAME, queue=replace(today.queue, quotas=self.proposed, tenants=()))
             )
         self.draws: int = reading.given["draws"] if demands.block_s(today.trace) else 0
         self.calibration: calibrations.Calibration | None = None

@@ -168,7 +168,7 @@ def _queues(own: queue_config.QueueConfig, trace: jobs.Trace) -> Sequence[queue_
     modes = [
         mode for mode in RULES if mode != own.mode and (trace.expected_s.any() or mode not in ("backfill", "easy"))
     ]
-    return [own, *(queue_config.QueueConfig(mode, own.quotas, own.preempt) for mode in modes)]
+    return [own, *(queue_config.QueueConfig(mode, own.quotas, own.preempt, tenants=own.tenants) for mode in modes)]
 
 
 def _waits(seconds: jobs.Floats) -> Waits:

@@ -24,7 +24,8 @@ def overview(
     first = {name: place for place, name in enumerate(entry.gang.name for entry in loop.machine.queue.in_order())}
     waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
     lines = [explainer.line(tracked) for tracked in waiting[:most]]
-    quotas = loop.machine.ledger.quotas
+    ledger = loop.machine.ledger
+    quotas = {name: quota for name, quota in ledger.quotas.items() if not ledger.tree[name].has_children}
     uses, shown = {tenant.tenant: tenant for tenant in top.tenants}, explainer.tenants()
     return console_types.Overview(
         by=top.by,

@@ -48,7 +48,14 @@ async def test_two_equal_borrowers_end_within_one_gang_of_each_other(team: teams
         assert sorted(Counter((await bound(set(before))).values()).values()) == [2, 3]
         await shows(top, used=40, borrowed=40, waiting=5)
         heads, row = (line.split() for line in team.kubectl("get", "tenants", top).splitlines())
-        assert heads[4:8] == ["NOMINAL", "USED", "BORROWED", "WAITING"] and row[1:7] == ["True", "Ready", "0", "40", "40", "5"]
+        assert heads[4:8] == ["NOMINAL", "USED", "BORROWED", "WAITING"] and row[1:7] == [
+            "True",
+            "Ready",
+            "0",
+            "40",
+            "40",
+            "5",
+        ]
     finally:
         for name in specs:
             await team.api.delete(PATH(name))
