@@ -84,7 +84,7 @@ def grants_of_role(
 
     Notes
     -----
-    Whole GPUs without NICs, the bulk of all gangs, are read as columns: 1.5 us per pod, most of it for the grant.
+    Whole GPUs without NICs, the bulk of all gangs, are read as columns, and equal nodes copy their grants.
     """
     if pod.kind is not requests.RequestKind.WHOLE or pod.nics or pod.groups is not None or pod.parts:
         each = zip(nodes, counts, strict=True)
@@ -92,16 +92,16 @@ def grants_of_role(
     fleet, rows = snapshot.topology, np.asarray(nodes, dtype=np.int64)
     free: list[int] = (snapshot.free_mask[rows] & pod.eligible[rows]).tolist()
     shape: list[int] = fleet.shape[rows].tolist()
-    cuts = {
-        key: cut(fleet.shapes[key[0]], pod.gpus, key[1], key[2], rule)
-        for key in set(zip(shape, counts, free, strict=True))
-    }
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
-    return tuple(
-        snapshots.Grant(node, mask, snapshots.FULL, cpu, memory, (), order, 0, more, 1, rest)
-        for node, key in zip(nodes, zip(shape, counts, free, strict=True), strict=True)
-        for mask, order in cuts[key]
-    )
+    keys = list(zip(shape, counts, free, strict=True))
+    alike = {
+        key: [
+            snapshots.Grant(0, mask, snapshots.FULL, cpu, memory, (), order, 0, more, 1, rest)
+            for mask, order in cut(fleet.shapes[key[0]], pod.gpus, key[1], key[2], rule)
+        ]
+        for key in set(keys)
+    }
+    return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
 
 
 @lru_cache(maxsize=1 << 16)

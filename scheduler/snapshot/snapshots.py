@@ -4,9 +4,9 @@ Only this file changes those arrays. Every change is a `Grant` that is taken or 
 back is the identity, and every change stamps its node with a new version, so that caches re-read only what moved.
 """
 
-import operator
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import Any, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -68,15 +68,27 @@ class Grant:
         return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
 
     def on(self, node: int) -> "Grant":
-        """Return the same on another row; `replace` is too slow for every pod of the cluster."""
-        return Grant(node, *_HELD(self))
+        """Return the same on another row.
+
+        The constructor of a frozen class takes six times as long, which was a third of the time to place a large gang.
+        """
+        copy: Any = _UnfrozenGrant()
+        copy.node, copy.mask, copy.milli, copy.partitions = node, self.mask, self.milli, self.partitions
+        copy.cpu_milli, copy.memory_mib, copy.pods = self.cpu_milli, self.memory_mib, self.pods
+        copy.order, copy.nic_mask = self.order, self.nic_mask
+        copy.accelerators, copy.resources = self.accelerators, self.resources
+        copy.__class__ = Grant
+        return cast(Grant, copy)
 
     def __str__(self) -> str:
         """Write it as decision logs have had it since 0.1.0: without `resources` if there are none."""
         return repr(self).replace(", resources=()", "")
 
 
-_HELD = operator.attrgetter(*(each.name for each in fields(Grant)[1:]))
+class _UnfrozenGrant:
+    """Has the slots of a grant, so it can become one."""
+
+    __slots__ = Grant.__slots__
 
 
 @dataclass(slots=True, eq=False)

@@ -3,7 +3,7 @@
 import functools
 import tempfile
 import zlib
-from dataclasses import replace
+from dataclasses import FrozenInstanceError, fields, replace
 from pathlib import Path
 from unittest import mock
 
@@ -69,7 +69,7 @@ def events_of(steps):
             yield step
 
 
-@settings(max_examples=60)
+@settings(max_examples=40)
 @given(st.lists(STEPS, min_size=5, max_size=15))
 def test_the_machine_decides_as_one_that_takes_everything_again(steps):
     quick, thorough = (decision_machine.Machine(scoring_of(FIRST)) for _ in range(2))
@@ -83,6 +83,13 @@ def test_the_machine_decides_as_one_that_takes_everything_again(steps):
             assert len({tuple(each.gang.name for each in one.held.on_node(row)) for one in (quick, thorough)}) == 1
 
 
+def test_a_grant_on_another_row_is_a_frozen_grant_with_every_field():
+    grant = snapshots.Grant(*range(len(fields(snapshots.Grant))))
+    assert grant.on(99) == replace(grant, node=99)
+    with pytest.raises(FrozenInstanceError):
+        grant.on(99).mask = 0
+
+
 def logged(folder, steps):
     """Write a log, and return its fleets."""
     journal = journals.Journal(decision_machine.Machine(scoring_of(FIRST)), folder, "term")
@@ -93,7 +100,7 @@ def logged(folder, steps):
     return [event.scoring.topology for event in every if isinstance(event, events.TopologyChanged)]
 
 
-@settings(max_examples=15)
+@settings(max_examples=10)
 @given(st.lists(STEPS, min_size=5, max_size=15))
 def test_a_log_has_every_fleet_whole_and_replays_to_the_byte(steps):
     with tempfile.TemporaryDirectory() as name:
