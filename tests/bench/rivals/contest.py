@@ -17,7 +17,7 @@ from tests.testbed import build, clusters, versions
 from tests.testbed.fleet import create
 from tests.testbed.parts import kwok
 
-ROUNDS, LIMIT_S = 5, 180.0
+ROUNDS, LIMIT_S = 5, 120.0
 GATE = "TopologyAwareWorkloadScheduling"
 """Native gangs know no racks without it."""
 
