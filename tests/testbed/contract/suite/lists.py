@@ -113,3 +113,13 @@ async def test_a_watch_ends_when_it_was_asked_to(here: world.World) -> None:
     params = {"watch": "1", "resourceVersion": "0", "timeoutSeconds": "1"}
     async with asyncio.timeout(8):
         await here.api.request("GET", here.path("configmaps"), params=params)
+
+
+async def test_a_brief_watch_proves_that_a_quiet_kind_has_no_further_changes(here: world.World) -> None:
+    """A standby relies on it when it begins to lead; otherwise it would list all pods again."""
+    version = (await objects.put(here, "a"))["metadata"]["resourceVersion"]
+    await objects.put(here, "b")
+    other = await here.api.create(here.path("pods"), bodies.pod("gated", gates=[world.GATE]))
+    events = [event async for event in watch.missed(here.api, here.path("configmaps"), version)]
+    assert names([event.item for event in events if isinstance(event, watch.Changed)]) == ["b"]
+    assert int(watch.version_of(events[-1])) >= int(other["metadata"]["resourceVersion"])
