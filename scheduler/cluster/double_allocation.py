@@ -57,7 +57,8 @@ def conflicts(claims: Iterable[claims.Claim], live: fleet.Fleet) -> list[Conflic
     for claim in claims:
         for row in claim.rows or ():
             by_device.setdefault((row.driver, row.pool, row.device), []).append(_Use(claim.key, row))
-    clashes = [clash for place, uses in by_device.items() for clash in _of_device(place, uses, live)]
+    doubtful = ((place, uses) for place, uses in by_device.items() if len(uses) > 1 or uses[0].row.share_id)
+    clashes = [clash for place, uses in doubtful for clash in _of_device(place, uses, live)]
     return sorted([*clashes, *_of_gpus(by_device, live)])
 
 

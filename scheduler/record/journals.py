@@ -26,6 +26,21 @@ KEEP_BYTES = 4 << 30
 _NAME = re.compile(r"decisions-(.+)-(\d{4})\.jsonl")
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class PackedFleet:
+    """A fleet with the name and the content of its file."""
+
+    topology: topologies.Topology
+    name: str
+    content: bytes
+
+
+def pack(fleet: topologies.Topology) -> PackedFleet:
+    """Make the file of a fleet, without writing it."""
+    data = fleet_files.dump(fleet)
+    return PackedFleet(fleet, fleet_files.digest(data), zlib.compress(data, 1))
+
+
 @dataclass(slots=True, eq=False)
 class Journal:
     """A machine and its log.
@@ -42,6 +57,8 @@ class Journal:
         Of all logs of the folder together.
     filled : callable
         Called when this log alone takes half of that. Only a new term can begin another one.
+    base : PackedFleet, optional
+        A recent fleet; the first one of the log is written as its difference from that.
 
     Notes
     -----
@@ -65,6 +82,7 @@ class Journal:
     _bytes: int = 0
     _own_bytes: int = 0
     _file: BinaryIO | None = field(default=None)
+    base: PackedFleet | None = field(default=None, kw_only=True)
     _latest: tuple[str, topologies.Topology] | None = field(default=None, init=False)
     _changes: int = field(default=0, init=False)  # machines in the differences since the last whole fleet
 
@@ -132,6 +150,9 @@ class Journal:
 
     def _fleet(self, fleet: topologies.Topology) -> str:
         """Write a fleet down and return its name."""
+        if (base := self.base) is not None:
+            self.base, self._latest = None, (base.name, base.topology)
+            self._store(base.name, lambda: base.content)
         if self._latest is not None and self._latest[1] is fleet:
             return self._latest[0]
         most = len(fleet.nodes) - self._changes - 1
@@ -141,17 +162,21 @@ class Journal:
             data, self._changes = fleet_files.dump(fleet), 0
         name = fleet_files.digest(data)
         self._latest = name, fleet
+        self._store(name, lambda: zlib.compress(data, 1))
+        return name
+
+    def _store(self, name: str, content: Callable[[], bytes]) -> None:
+        """Have the file of a fleet, and note that this log needs it."""
         path = packed_path(self.folder, name)
         self.folder.mkdir(parents=True, exist_ok=True)
         if not path.exists():
-            packed = zlib.compress(data, 1)
+            packed = content()
             fresh = path.with_suffix(".new")
             fresh.write_bytes(packed)
             fresh.replace(path)
             self._count(len(packed))
         with names_path(self.folder, self.term).open("a") as file:
             file.write(f"{name}\n")
-        return name
 
 
 def clean(folder: Path, keep: int, most_bytes: int, term: str) -> None:

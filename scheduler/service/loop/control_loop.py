@@ -109,6 +109,8 @@ class ControlLoop:
         When gangs that wait are expected to start, in the time of `clock`; made beside the loop.
     past_use : tuple of PastUse
         What tenants borrowed under earlier leaders; read by `begin`.
+    packed : PackedFleet or None
+        A recent fleet of a standby, for the decision log that it will begin.
     documents : Documents
         Applied before gangs are adopted, and in the turn after each change.
     """
@@ -128,6 +130,7 @@ class ControlLoop:
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
     past_use: tuple[fair_shares.PastUse, ...] = field(default=(), init=False)
+    packed: journals.PackedFleet | None = field(default=None, init=False)
     verifier: verifiers.Verifier = field(init=False)
     core: decisions.Decisions = field(init=False)
     _usage: usage_updates.UsageUpdates = field(init=False)
@@ -214,6 +217,7 @@ class ControlLoop:
         """Free most of the memory of a loop that has ended. Its parts refer to each other, and `heap` hides such garbage."""
         self.machine.foreign = foreign_pods.ForeignPods()
         self.foreign.forget()
+        self.packed = None
 
     async def run(self) -> None:
         """Take turns until cancelled."""

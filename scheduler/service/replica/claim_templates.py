@@ -72,7 +72,7 @@ async def _supply_named(api: client.Client, known: world.World) -> None:
                 look(pod)
 
     known.listeners.append(changed)
-    for pod in list(known.store["pods"].values()):
+    for pod in [pod for pod in known.store["pods"].values() if pod.claims]:
         look(pod)
     while True:
         key = await named.get()

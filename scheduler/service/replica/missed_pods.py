@@ -59,8 +59,9 @@ class MissedPods:
     async def run(self) -> None:
         """Replace pods until cancelled."""
         self.known.listeners.append(self._changed)
-        for change in self.known.present("pods"):
-            self._changed(change)
+        for key, pod in self.known.store["pods"].items():
+            if pod.extended:
+                self._changed(mirror.Change("pods", key, None, pod))
         while True:
             await self._some.wait()
             await asyncio.sleep(LOOK_S)

@@ -37,6 +37,9 @@ LEFT_OUT_NAMED = 8
 """Nodes that can't be planned on are named in the log at the start, so many of them."""
 
 
+PACK_S = 600.0
+"""Between two looks of a standby at whether its packed fleet is outdated; packing 5,000 nodes takes a second."""
+
 LARGEST_SUM = (1, 37)
 """From this release of Kubernetes on, a pod that is resized counts with the largest sum of its containers."""
 
@@ -186,6 +189,8 @@ class Term:
                 tasks.append(group.create_task(claim_templates.supply(self.api, self.known), name="claim templates"))
                 missed = missed_pods.MissedPods(self.known, loop.request_eviction)
                 tasks.append(group.create_task(missed.run(), name="missed pods"))
+            elif self.config.audit_folder:
+                tasks.append(group.create_task(_keep_packed(loop), name="packed fleet"))
             tasks.append(group.create_task(loop.run(), name="control loop"))
             following = self.documents.mounted.follow(self.documents.changed, hasty if self.number else None)
             tasks.append(group.create_task(following, name="document files"))
@@ -239,6 +244,7 @@ class Term:
             self._unlogged,
             self.config.audit_mib << 20,
             self._log_filled,
+            base=self.standby.packed if self.standby else None,
         )
 
     def _log_filled(self) -> None:
@@ -267,6 +273,13 @@ async def _after_intake(
     """Run a job that would take a gang which the start has postponed for one that has ended, or is new."""
     await loop.taken_in()
     await job(loop)
+
+
+async def _keep_packed(loop: control_loop.ControlLoop) -> None:
+    while True:
+        if loop.packed is None or loop.packed.topology is not loop.compiled.topology:
+            loop.packed = journals.pack(loop.compiled.topology)
+        await asyncio.sleep(PACK_S)
 
 
 async def _forecast(loop: control_loop.ControlLoop) -> None:

@@ -188,7 +188,9 @@ async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home,
             await home.api.delete(f"{PODS}/{name}", grace_s=0)
         await home.api.delete(f"{PODS}/slow", grace_s=3600)
         await home.api.patch(f"/api/v1/nodes/{nodes[2]}", {"spec": {"unschedulable": True}})
+        await home.api.patch(f"/api/v1/nodes/{nodes[1]}/status", {"status": {"allocatable": {"cpu": "60"}}})
         await asyncio.sleep(5)
+        assert standby.scheduler.loop.packed.topology is not standby.scheduler.loop.compiled.topology
         known = standby.scheduler.loop.known
         assert {"default/gang-runs", "default/gang-waits"} <= known.gangs.derived.keys() and not known.gangs.dirty
         standby.lagging.add("pods")
