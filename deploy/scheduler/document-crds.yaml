@@ -278,9 +278,9 @@ spec:
                 description: 'Gives all that pods and gangs leave out. default: the built-in policy muster, a balance
                   of bandwidth and free capacity. training: the fastest links and the fewest racks, even if that
                   breaks up free nodes. inference: standalone pods on the emptiest nodes, so that a failed node
-                  takes few replicas with it. packing: used nodes and racks first, even on slower links, so that
-                  whole ones stay free. Without a preset it is as with default, but the weights pressure and mixed
-                  of gangs are 0.'
+                  takes few replicas with it. packing: nodes in use first, even on slower links, so that whole nodes
+                  stay free. Without a preset it is as with default, but the weights pressure and mixed of gangs
+                  are 0.'
               pods:
                 description: How the node of a standalone pod is chosen.
                 type: object
@@ -354,8 +354,9 @@ spec:
                         minimum: 0
                         maximum: 1000000
                       pressure:
-                        description: 'GPUs of the pod, times the demand that needs their model. Needs an expected
-                          workload, which only muster-sim has. Default: 500.'
+                        description: 'GPUs of the pod, times the demand that needs them: nodes of a multi-node NVLink
+                          fabric, and in muster-sim also scarce GPU models. More leaves these to others. Default:
+                          500.'
                         type: integer
                         minimum: 0
                         maximum: 1000000

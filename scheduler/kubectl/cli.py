@@ -335,8 +335,8 @@ def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replica
     call = Call(values)
     if not files and (policy is None or replicas or priority):
         raise click.UsageError("give a manifest with -f, or --policy alone")
-    proposed = [] if policy is None else [yaml.safe_dump(proposals.as_object(each)) for each in proposals.load(policy)]
-    body = b"\n---\n".join([*(file.read(MAX_MANIFEST + 1) for file in files), *map(str.encode, proposed)])
+    proposed = [] if policy is None else _policies(policy)
+    body = b"\n---\n".join([*(file.read(MAX_MANIFEST + 1) for file in files), *proposed])
     if not files:
         tried = call.ask("/explain/policy", body=body)
         call.write(tried, lambda paper: policy_views.trial(paper, tried))
@@ -351,6 +351,14 @@ def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replica
     call.write(answer, lambda paper: views.whatif(paper, answer))
     if not answer["fits"]:
         raise click.exceptions.Exit(NO_ROOM)
+
+
+def _policies(name: str) -> list[bytes]:
+    """Return the objects of ``--policy``. They are read here, so that an error names the file and its line."""
+    try:
+        return [yaml.safe_dump(proposals.as_object(each)).encode() for each in proposals.load(name)]
+    except bad_input.BadInput as error:
+        raise click.UsageError(f"--policy: {error}") from error
 
 
 def _count(call: Call, params: Mapping[str, str], body: bytes) -> None:

@@ -66,7 +66,8 @@ POD_TERMS = {
     "left_cpu": "For a pod without GPUs, the free GPUs of the node, in eighths. More keeps it away from them.",
     "fragmentation": "Growth of the free GPUs that the average pod can't use." + EXPECTED,
     "stranded": "Growth of the free GPUs for which the node has too few CPUs left." + EXPECTED,
-    "pressure": "GPUs of the pod, times the demand that needs their model." + EXPECTED,
+    "pressure": "GPUs of the pod, times the demand that needs them: nodes of a multi-node NVLink fabric, and in muster-sim "
+    "also scarce GPU models. More leaves these to others.",
     "scarcity": "Opening a free node, the more the fewer are left for pods that need a whole one." + EXPECTED,
 }
 GANG_TERMS = {

@@ -8,7 +8,7 @@ PURPOSES: dict[Preset, str] = {
     "default": "the built-in policy muster, a balance of bandwidth and free capacity",
     "training": "the fastest links and the fewest racks, even if that breaks up free nodes",
     "inference": "standalone pods on the emptiest nodes, so that a failed node takes few replicas with it",
-    "packing": "used nodes and racks first, even on slower links, so that whole ones stay free",
+    "packing": "nodes in use first, even on slower links, so that whole nodes stay free",
 }
 
 _GANGS = {"pressure": 500, "mixed": 500}
@@ -22,8 +22,8 @@ SPECS: dict[Preset, dict[str, dict[str, Any]]] = {
     },
     "inference": {"pods": {"rule": "least-allocated"}, "gangs": {"weights": _GANGS}},
     "packing": {
-        "pods": {"weights": {"left": 400, "open": 1000, "bandwidth": 0}},
-        "gangs": {"weights": _GANGS | {"bandwidth": 0, "span": 0, "nodes": 1000, "domains": 400}},
+        "pods": {"weights": {"left": 400, "open": 1000, "bandwidth": 40}},
+        "gangs": {"weights": _GANGS | {"bandwidth": 40, "span": 200, "nodes": 1000, "domains": 0}},
     },
 }
 

@@ -260,3 +260,18 @@ def test_the_next_copy_is_told_also_where_nothing_says_when_it_starts(starts: st
     out = io.StringIO()
     views.capacity(tables.Paper(out, rich=False), {"wanted": 2, "gangs": [gang], "ignored": []})
     assert words in out.getvalue() and ("the next one" in out.getvalue()) is bool(words)
+
+
+async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: str, tmp_path: Path) -> None:
+    await home.create(*(live.pod(f"small-{i}", claim="one") for i in range(2)))
+    await home.bound("small-0", "small-1")
+    said = await plugin.call("whatif", "--policy", "preset:inference", "--server", server)
+    assert said.code == 0, said.err
+    assert said.out.startswith(
+        "Tried: preset-inference for the cluster.\nOf 2 gangs that run or wait, 1 would get other"
+    )
+    assert "stranded GPUs" in said.out and "default/pod-small-" in said.out
+
+    (tmp_path / "typo.yaml").write_text("metadata: {name: typo}\nspec:\n  preset: trainig\n")
+    said = await plugin.call("whatif", "--policy", tmp_path / "typo.yaml", "--server", server)
+    assert said.code == 2 and "typo.yaml, line 3, field spec.preset" in said.err and "Traceback" not in said.err

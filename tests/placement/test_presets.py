@@ -1,0 +1,118 @@
+"""The presets do what they are for, and the manual explains each weight as `kubectl explain` does."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from scheduler import policies
+from scheduler.common import document
+from scheduler.documents import definitions
+from scheduler.gang import machine_state
+from scheduler.placement import scoring_policies
+from scheduler.policies import presets, proposals, scoring_documents
+from tests.simulator import command_line
+
+MANUAL = (Path(__file__).parents[2] / "docs/tuning.md").read_text()
+
+FLEET = """
+apiVersion: muster.dev/v1alpha1
+kind: Fleet
+metadata: {name: two-kinds}
+spec:
+  levels: [rack]
+  domains:
+    - {name: newer, level: rack, count: 2, nodes: [{machine: hgx-h100, count: 4}]}
+    - {name: older, level: rack, count: 2, nodes: [{machine: dgx-a100, count: 4}]}
+"""
+WORKLOAD = """
+apiVersion: muster.dev/v1alpha1
+kind: Workload
+metadata: {name: mixed}
+spec:
+  jobs: 300
+  fleetGpus: 128
+  offeredLoad: 0.5
+  classes:
+    - {name: replica, weight: 6, gpus: 1}
+    - {name: tuning, weight: 3, gpus: 2}
+    - {name: workers, weight: 3, gpus: 4, gpusPerPod: 1}
+    - {name: training, weight: 2, gpus: 12, gpusPerPod: 2}
+"""
+
+
+def replayed(folder, preset):
+    """Return means over the starts: GB/s of jobs of several GPUs, wholly free nodes, most one-GPU pods on one node."""
+    start, speeds, states = machine_state.MachineState.start, [], []
+
+    def noted(machine, entry, placement, now):
+        start(machine, entry, placement, now)
+        free = (machine.snapshot.free_mask == machine.snapshot.topology.all_gpus).sum()
+        replicas = [each.placement.nodes[0] for each in machine.held if each.gang.gpus == 1]
+        states.append((free, np.bincount(replicas, minlength=1).max()))
+        speeds.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(machine_state.MachineState, "start", noted)
+        options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
+        code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", f"preset:{preset}")
+    assert code == 0, err
+    return np.mean(speeds), *np.mean(states, axis=0)
+
+
+@pytest.mark.slow
+def test_each_preset_is_the_best_at_its_purpose(tmp_path):
+    (tmp_path / "fleet.yaml").write_text(FLEET)
+    (tmp_path / "workload.yaml").write_text(WORKLOAD)
+    figures = {preset: replayed(tmp_path, preset) for preset in presets.SPECS}
+    print({preset: np.round(each, 1).tolist() for preset, each in figures.items()})
+    assert max(figures, key=lambda preset: figures[preset][0]) == "training"
+    assert max(figures, key=lambda preset: figures[preset][1]) == "packing"
+    assert min(figures, key=lambda preset: figures[preset][2]) == "inference"
+
+
+def read(spec):
+    return scoring_documents.checked(document.of("p", {"metadata": {"name": "p"}, "spec": spec}, policies.PolicyError))
+
+
+def weights(policy):
+    return scoring_policies.pod_weights(policy), scoring_policies.gang_weights(policy.spec.gangs)
+
+
+def test_a_preset_gives_what_is_left_out():
+    assert weights(policies.load("preset:default")) == weights(policies.load("muster"))
+    pods, gangs = weights(policies.load("preset:training"))
+    assert weights(read({"preset": "training", "gangs": {"weights": {"span": 1}}}).policy) == (
+        pods,
+        gangs | {"span": 1},
+    )
+    assert weights(read({"preset": "training", "pods": {"rule": "random"}}).policy) == ({}, gangs)
+    with pytest.raises(policies.PolicyError, match="rule least-allocated has no weight left"):
+        read({"preset": "inference", "pods": {"weights": {"left": 1}}})
+
+
+@pytest.mark.parametrize("part", ["pods", "gangs"])
+def test_the_crd_and_the_manual_explain_every_weight(part):
+    described = definitions.schema(scoring_documents.Spec)["properties"][part]["properties"]["weights"]["properties"]
+    terms = scoring_policies.POD_TERMS if part == "pods" else scoring_policies.GANG_TERMS
+    defaults = weights(policies.load("muster"))[part == "gangs"]
+    assert described.keys() == defaults.keys()
+    for name, text in terms.items():
+        assert described[name]["description"].startswith(text)
+        assert f"| `{part}` | `{name}` | {defaults[name]} | {text} |" in MANUAL
+
+
+def test_a_tried_policy_takes_the_place_of_its_namesake():
+    def named(name, **scope):
+        item = {"metadata": {"name": name}, "spec": {"appliesTo": scope}}
+        return scoring_documents.checked(document.of(name, item, policies.PolicyError))
+
+    def tried(policy):
+        after = proposals.Proposal.of([policy], in_force.named).over(in_force)
+        return after.cluster and after.cluster["metadata"]["name"], after.tenants
+
+    in_force = scoring_documents.assignment([named("all", cluster=True), named("theirs", tenants=["a", "b"])])
+    assert tried(named("new")) == ("new", {"a": "theirs", "b": "theirs"})
+    assert tried(named("new", tenants=["b"])) == ("all", {"a": "theirs", "b": "new"})
+    assert tried(named("theirs")) == ("all", {})
+    assert tried(named("all", tenants=["c"])) == (None, {"a": "theirs", "b": "theirs", "c": "all"})
