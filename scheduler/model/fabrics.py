@@ -6,9 +6,11 @@ that ``scheduler.snapshot.trees`` compiles from it.
 
 from collections.abc import Iterator, Mapping, Sequence
 
-import networkx as nx
-
+from scheduler.common import lazy_imports
 from scheduler.model.nodes import NodeTopology
+
+with lazy_imports.deferred():  # the live scheduler makes no graphs
+    import networkx as nx
 
 NODE_LEVEL = "node"
 """Name of the finest level; its domains are the nodes themselves."""

@@ -3,9 +3,11 @@
 import json
 from typing import Any
 
-import networkx as nx
-
+from scheduler.common import lazy_imports
 from scheduler.model import fabrics, node_graphs, nodes
+
+with lazy_imports.deferred():  # the live scheduler makes no graphs
+    import networkx as nx
 
 SHAPES = {"gpu": "box", "nic": "cds", "accelerator": "box", "nvswitch": "hexagon", "numa": "house", "node": "box"}
 """Graphviz shapes by kind of vertex; all others are ellipses."""

@@ -6,9 +6,11 @@ The graph is for people, tests and exports; placement reads the tables of ``sche
 from collections.abc import Iterator
 from itertools import pairwise
 
-import networkx as nx
-
+from scheduler.common import lazy_imports
 from scheduler.model import devices, distances, nodes
+
+with lazy_imports.deferred():  # the live scheduler makes no graphs
+    import networkx as nx
 
 HOST = "host"
 """Vertex above devices whose NUMA node is unknown."""

@@ -9,12 +9,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import msgspec
-import networkx as nx
 import numpy as np
 
+from scheduler.common import lazy_imports
 from scheduler.model import fabrics
 from scheduler.model.nodes import NodeTopology
 from scheduler.snapshot import topologies, trees
+
+with lazy_imports.deferred():  # the live scheduler makes no graphs
+    import networkx as nx
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,11 +5,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-import networkx as nx
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.common import lazy_imports
 from scheduler.model import fabrics
+
+with lazy_imports.deferred():  # the live scheduler makes no graphs
+    import networkx as nx
 
 Ints = NDArray[np.int32]
 

@@ -75,6 +75,12 @@ def test_the_help_of_every_command_loads_nothing_heavy(package):
     )
 
 
+def test_the_live_scheduler_starts_without_graphs_and_linear_programmes():
+    text = "import sys, scheduler.service.app; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", text], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
+    assert not {"networkx", "scipy"}.intersection(loaded)
+
+
 def test_names_are_written_whatever_the_locale():
     environment = os.environ | {"PYTHONIOENCODING": "ascii"}
     done = subprocess.run([sys.executable, "-c", WRITES], capture_output=True, env=environment, check=False)
