@@ -4,8 +4,7 @@ import functools
 from dataclasses import fields, replace
 
 import numpy as np
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies
 
 from scheduler.cluster import fleet, node_domains
 from scheduler.model import claims, devices, fabrics, levels
@@ -18,12 +17,16 @@ from scheduler.snapshot import topologies, trees, wiring
 from tests.support import fleets
 
 BLOCK, RACK = "muster.dev/block", "muster.dev/rack"
-NAMES = st.sampled_from([f"n{number}" for number in range(5)])
-LABELS = st.fixed_dictionaries({}, optional={BLOCK: st.sampled_from("ab"), RACK: st.sampled_from(["a", "r", "n1"])})
-CHANGES = st.one_of(
-    st.tuples(st.just("add"), NAMES, st.sampled_from(["dgx-a100", "l40s-8", "plugin", "cpu"]), LABELS),
-    st.tuples(st.just("label"), NAMES, LABELS),
-    st.tuples(st.sampled_from(["remove", "cordon", "taint", "other driver", "plugin"]), NAMES),
+NAMES = strategies.sampled_from([f"n{number}" for number in range(5)])
+LABELS = strategies.fixed_dictionaries(
+    {}, optional={BLOCK: strategies.sampled_from("ab"), RACK: strategies.sampled_from(["a", "r", "n1"])}
+)
+CHANGES = strategies.one_of(
+    strategies.tuples(
+        strategies.just("add"), NAMES, strategies.sampled_from(["dgx-a100", "l40s-8", "plugin", "cpu"]), LABELS
+    ),
+    strategies.tuples(strategies.just("label"), NAMES, LABELS),
+    strategies.tuples(strategies.sampled_from(["remove", "cordon", "taint", "other driver", "plugin"]), NAMES),
 )
 
 
@@ -104,7 +107,7 @@ def arrays(topology):
 
 
 @settings(max_examples=20)
-@given(st.lists(CHANGES, min_size=4, max_size=12), st.randoms(use_true_random=False))
+@given(strategies.lists(CHANGES, min_size=4, max_size=12), strategies.randoms(use_true_random=False))
 def test_a_fleet_does_not_depend_on_the_order_of_its_changes(changes, random):
     cluster = Cluster()
     for change in changes:
@@ -138,16 +141,18 @@ def test_one_node_costs_the_wiring_of_no_other_and_wakes_no_gang(monkeypatch):
 
 
 MODEL = devices.GpuModel("A100", "Ampere", 81920)
-WORDS = st.sampled_from(["a", "b", "a.1", "a/b", "cluster", "n"])
-MACHINES = st.builds(
+WORDS = strategies.sampled_from(["a", "b", "a.1", "a/b", "cluster", "n"])
+MACHINES = strategies.builds(
     lambda name, uuid, labels: NodeTopology(name, gpus=(devices.Gpu(0, MODEL, uuid=uuid),), labels=(*labels.items(),)),
     WORDS,
-    st.sampled_from(["", "u", "v"]),
-    st.fixed_dictionaries({}, optional={BLOCK: WORDS, RACK: WORDS, levels.CLIQUE: st.sampled_from(["c.0", "c.1"])}),
+    strategies.sampled_from(["", "u", "v"]),
+    strategies.fixed_dictionaries(
+        {}, optional={BLOCK: WORDS, RACK: WORDS, levels.CLIQUE: strategies.sampled_from(["c.0", "c.1"])}
+    ),
 )
 
 
-@given(st.lists(st.one_of(MACHINES, MACHINES, WORDS), min_size=3, max_size=14))
+@given(strategies.lists(strategies.one_of(MACHINES, MACHINES, WORDS), min_size=3, max_size=14))
 def test_only_the_nodes_that_may_contradict_each_other_need_a_check(changes):
     machines, before, nothing = {}, node_domains.NodeDomains(), node_domains.Paths()
     for change in changes:

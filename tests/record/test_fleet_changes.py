@@ -9,8 +9,7 @@ from unittest import mock
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies
 
 from scheduler import policies
 from scheduler.gang import decision_machine, events
@@ -46,16 +45,23 @@ def occupied(holder, node, mask, cpus):
 
 
 FIRST = {f"n{number}": (8, 16, "r0" if number < 4 else "r1") for number in range(1, 7)}
-NODES, GANGS = st.sampled_from([f"n{number}" for number in range(8)]), st.sampled_from("abcd")
-HOLDERS = st.sampled_from(["pod/x", "pod/y", "pod/z"])
-NODE = st.tuples(st.sampled_from([8, 4]), st.sampled_from([16, 6]), st.sampled_from(["r0", "r1", "r2", ""]))
-STEPS = st.one_of(
-    st.tuples(NODES, NODE),
-    st.tuples(NODES, st.none()),
-    st.builds(submitted, GANGS, st.integers(1, 4), st.sampled_from([2, 4, 8])),
-    st.builds(occupied, HOLDERS, NODES, st.sampled_from([0, 1, 0b11000000]), st.sampled_from([1, 10])),
-    st.builds(events.Bound, GANGS) | st.builds(events.GangFinished, GANGS) | st.builds(events.Vacated, HOLDERS),
-    st.builds(events.NodeCordoned, NODES) | st.builds(events.DeviceFailed, NODES, st.sampled_from([0, 7])),
+NODES, GANGS = strategies.sampled_from([f"n{number}" for number in range(8)]), strategies.sampled_from("abcd")
+HOLDERS = strategies.sampled_from(["pod/x", "pod/y", "pod/z"])
+NODE = strategies.tuples(
+    strategies.sampled_from([8, 4]), strategies.sampled_from([16, 6]), strategies.sampled_from(["r0", "r1", "r2", ""])
+)
+STEPS = strategies.one_of(
+    strategies.tuples(NODES, NODE),
+    strategies.tuples(NODES, strategies.none()),
+    strategies.builds(submitted, GANGS, strategies.integers(1, 4), strategies.sampled_from([2, 4, 8])),
+    strategies.builds(
+        occupied, HOLDERS, NODES, strategies.sampled_from([0, 1, 0b11000000]), strategies.sampled_from([1, 10])
+    ),
+    strategies.builds(events.Bound, GANGS)
+    | strategies.builds(events.GangFinished, GANGS)
+    | strategies.builds(events.Vacated, HOLDERS),
+    strategies.builds(events.NodeCordoned, NODES)
+    | strategies.builds(events.DeviceFailed, NODES, strategies.sampled_from([0, 7])),
 )
 
 
@@ -70,7 +76,7 @@ def events_of(steps):
 
 
 @settings(max_examples=40)
-@given(st.lists(STEPS, min_size=5, max_size=15))
+@given(strategies.lists(STEPS, min_size=5, max_size=15))
 def test_the_machine_decides_as_one_that_takes_everything_again(steps):
     quick, thorough = (decision_machine.Machine(scoring_of(FIRST)) for _ in range(2))
     for now, event in enumerate(events_of(steps)):
@@ -101,7 +107,7 @@ def logged(folder, steps):
 
 
 @settings(max_examples=10)
-@given(st.lists(STEPS, min_size=5, max_size=15))
+@given(strategies.lists(STEPS, min_size=5, max_size=15))
 def test_a_log_has_every_fleet_whole_and_replays_to_the_byte(steps):
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
