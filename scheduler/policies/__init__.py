@@ -40,7 +40,10 @@ def load(name: str) -> scoring_policies.ScoringPolicy:
         No such policy, or a malformed document.
     """
     if is_path(name):
-        return scoring_documents.checked(document.read(Path(name), PolicyError)).policy
+        sources = document.read_objects(Path(name), PolicyError)
+        if len(sources) != 1:
+            raise PolicyError(f"has {len(sources)} objects", file=name, remedy="give a file with one ScoringPolicy")
+        return scoring_documents.checked(sources[0]).policy
     if name.startswith(PRESET):
         return scoring_documents.of_preset(name.removeprefix(PRESET), PolicyError)
     if name not in names():

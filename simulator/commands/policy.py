@@ -10,6 +10,7 @@ from simulator.commands import console
 with lazy_imports.deferred():
     from scheduler import policies
     from scheduler.placement import scoring_policies
+    from scheduler.policies import proposals
     from simulator.report import sheet
 
 
@@ -61,13 +62,13 @@ def show(name: str) -> None:
 @command.command()
 @click.argument("name")
 def validate(name: str) -> None:
-    """Check a policy: exit code 0 and one line when it is good, else 2 and the fault with file, line and field.
+    """Check a policy: exit code 0 and a line for each good one, else 2 and the fault with file, line and field.
 
     \b
     muster-sim policy validate mine.yaml
     """
-    made = policies.load(name)
-    click.echo(f"{name}: valid, policy {made.metadata.name}")
+    for made in proposals.load(name):
+        click.echo(f"{name}: valid, policy {made.name}")
 
 
 def _defaults(made: scoring_policies.ScoringPolicy) -> str:
