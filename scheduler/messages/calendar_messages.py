@@ -29,7 +29,9 @@ def moment(at_s: float) -> str:
 
 def excluding(name: str, nodes: int, tenant: str, start: float | None, end: float) -> str:
     """Say that a reservation keeps a gang off some nodes; `start` is None once it has started."""
-    held = f"Reservation {name} holds {reasons.counted(nodes, 'node')} for {f'tenant {tenant}' if tenant else 'maintenance'}"
+    held = (
+        f"Reservation {name} holds {reasons.counted(nodes, 'node')} for {'another tenant' if tenant else 'maintenance'}"
+    )
     if start is None:
         return f"{held} until {moment(end)}"
     remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it does"
