@@ -22,7 +22,7 @@ def test_a_replay_shares_by_weight_and_names_a_mistake(tmp_path, capsys):
         "--quota",
         str(tenants),
         "--runtime",
-        "recorded",
+        "none",
         "--out",
         str(tmp_path / "out"),
     ]
