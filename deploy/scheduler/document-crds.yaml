@@ -77,7 +77,7 @@ spec:
                   type: object
                   properties:
                     gpuModel:
-                      description: As in kubectl muster top, or the node label nvidia.com/gpu.product. Omitted,
+                      description: As in the node label nvidia.com/gpu.product or the metric muster_gpus. Omitted,
                         all models count together. A tenant whose quotas all name a model can use no other.
                       type: string
                     nominal:

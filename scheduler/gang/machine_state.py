@@ -332,12 +332,14 @@ class MachineState:
 
     def lineage(self, tenant: str) -> tuple[str, ...]:
         """Return a tenant and those above it, the nearest first."""
+        if not self.config.tenants:
+            return (tenant,)
         return tuple(name for name in self.ledger.tree[tenant].path if name != tenant_trees.FILE)
 
     def limits(self, gang: gangs.Gang) -> run_limits.Limits:
         """Return the time limits of a gang."""
         own = self.ledger.tree[gang.tenant].times if self.config.tenants else time_limits.NONE
-        return run_limits.of(gang, self.config.limits if own is time_limits.NONE else own.over(self.config.limits))
+        return run_limits.of(gang, self.config.limits if own == time_limits.NONE else own.over(self.config.limits))
 
     def quota_against(self, entry: queues.Waiting) -> Reservation | None:
         """Return the reservation whose quota a waiting gang may not use up, although its tenant may have it."""

@@ -31,7 +31,7 @@ class Quota(pydantic.BaseModel):
 
     gpu_model: str = pydantic.Field(
         "",
-        description="As in kubectl muster top, or the node label nvidia.com/gpu.product. Omitted, all models count "
+        description="As in the node label nvidia.com/gpu.product or the metric muster_gpus. Omitted, all models count "
         "together. A tenant whose quotas all name a model can use no other.",
     )
     nominal: Amount = pydantic.Field(

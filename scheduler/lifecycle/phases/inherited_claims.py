@@ -96,7 +96,8 @@ class ClaimInheritance:
             if pod is None or self._told.get(key) == pod.uid:
                 continue
             quota = quotas.get(tenant) or queue_config.Quota(tenant, 0)
-            if (used := self._used_gpus(tenant)) > quota.nominal + quota.borrow:
+            limited = self.ctx.machine.ledger.tree[tenant].bounded
+            if limited and (used := self._used_gpus(tenant)) > quota.nominal + quota.borrow:
                 self._told[key] = pod.uid
                 yield Excess(claim, pod, quota, used)
 

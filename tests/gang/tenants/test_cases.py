@@ -1,8 +1,11 @@
 """What the manual promises of the tree, case by case."""
 
+import pickle
+
 import pytest
 
-from scheduler.gang import effects, events, queue_config
+from scheduler.forecast import futures
+from scheduler.gang import effects, events, queue_config, victims
 from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.tenants import summaries
 from scheduler.messages import refusal_messages, tenant_messages
@@ -187,3 +190,34 @@ def test_the_decision_log_repeats_past_use_and_keeps_the_limits(tmp_path):
     assert teams.usage() == {"a": 4, "b": 20}, "without its past, a would preempt"
     assert replays.replay(tmp_path).difference is None
     assert not list(ledger.check(logs.open_log(tmp_path)))
+
+
+def test_a_forecast_in_another_process_follows_the_shares():
+    teams = Teams.of(tenant("a"), tenant("b"), nodes=(2, 0))
+    third, later = teams.submit("a", 3), teams.submit("b")
+    future = futures.Future(
+        pickle.loads(pickle.dumps(teams.machine.copy())), lambda gang, _: 100.0 * int(gang.name[2:])
+    )
+    assert [name for _, names in future.steps() for name in names] == [later, third]
+
+
+def test_tenants_at_their_share_search_for_no_victims(monkeypatch):
+    teams = Teams.of(*(tenant(f"t{number}") for number in range(40)), nodes=(6, 0), preempt=True)
+    monkeypatch.setattr(victims, "Preemptor", None)
+    for number in range(40):
+        teams.submit(f"t{number}")
+    teams.finish("t0-1")
+    assert len(teams.holds) == 6 and "t6-7" in teams.holds
+
+
+def test_reserved_quota_holds_back_only_gangs_below_the_same_limit():
+    east = [tenant("east", quota(borrow=8)), tenant("a", parent="east"), tenant("b", parent="east")]
+    teams = Teams.of(*east, tenant("c"), nodes=(6, 0), patience_s=10.0)
+    teams.submit("b")
+    large = teams.submit("a", pods=2)
+    teams.handle(events.QueueAged(), 60)
+    teams.submit("b")
+    teams.submit("c", 4)
+    assert teams.usage() == {"b": 4, "c": 16}
+    teams.handle(events.GangCancelled(large))
+    assert teams.usage() == {"b": 8, "c": 16}

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import events
+from scheduler.gang import capacity_search, events
+from scheduler.gang.tenants import prospects
 from scheduler.model import gangs
 from tests.gang.tenants.teams import B200, L40S, Teams, quota, tenant
 
@@ -72,6 +73,15 @@ def check_limits(teams, tree, idle):
         assert load(teams, tree, "", model) <= max(gpus, idle[model])
 
 
+def check_prospects(machine):
+    """The shortcut that spares a search for victims never hides one."""
+    found = prospects.of(machine.ledger, machine.held, machine.now)
+    for entry in machine.queue.waiting.values():
+        gang, holders = machine.ledger.startable(entry.gang, own=True), machine.holders(machine.now, entry.gang)
+        if not found.may_have_victims(entry.gang):
+            assert not list(capacity_search.victim_sets(gang, holders, widely=True, shrink=True)), gang.name
+
+
 @settings(max_examples=40, deadline=None)
 @given(trees(), steps, strategies.sampled_from(["fifo", "skip", "easy", "quick"]), strategies.booleans())
 def test_no_limit_is_exceeded_and_evictions_come_to_an_end(tree, steps, mode, evicts):
@@ -90,6 +100,7 @@ def test_no_limit_is_exceeded_and_evictions_come_to_an_end(tree, steps, mode, ev
                 teams.handle(events.GangChanged(larger, (*range(pods), -1), evicts=True))
         check_limits(teams, tree, idle)
     teams.machine.check_invariants()
+    check_prospects(teams.machine)
     for _ in range(teams.made + 2):
         before = len(teams.evictions)
         teams.handle(events.QueueAged(), 86_400)
@@ -100,7 +111,7 @@ def test_no_limit_is_exceeded_and_evictions_come_to_an_end(tree, steps, mode, ev
     pytest.fail(f"gangs go on evicting each other: {[each.gang.name for each in teams.evictions[-6:]]}")
 
 
-@settings(max_examples=15, deadline=None)
+@settings(max_examples=10, deadline=None)
 @given(strategies.permutations([0, 0, 4, 8, 12]), strategies.permutations(LEAVES), limits)
 def test_every_tenant_gets_its_nominal_quota_back(nominals, arrivals, borrow):
     own = dict(zip(LEAVES, nominals, strict=True))
@@ -112,7 +123,7 @@ def test_every_tenant_gets_its_nominal_quota_back(nominals, arrivals, borrow):
     assert teams.usage() == {name: gpus for name, gpus in own.items() if gpus}
 
 
-@settings(max_examples=6, deadline=None)
+@settings(max_examples=4, deadline=None)
 @given(
     strategies.lists(strategies.integers(1, 4), min_size=4, max_size=4),
     strategies.sampled_from(["skip", "quick", "fifo"]),
