@@ -193,32 +193,22 @@ class Service:
         return evicted
 
     def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
-        """Start gangs behind the head for which it does not start later.
+        """Start gangs behind the head for which it does not start later, nor a gang between them that has a reservation.
 
-        In mode ``backfill`` the gangs between them have reservations too. Reservations are made when the first gang that fits
-        asks for them: mostly none does.
+        Reservations are made when the first gang that fits asks for them: mostly none does.
         """
-        state, now = self.state, self.now
+        state = self.state
         ahead: backfill.Shadow | None = None
         known: dict[tuple[int, int], backfill.Candidate] = {}
         queued = (entry for entry in in_turn if not (entry.gone or self._held_back(entry)))
-        timetable: timetables.Timetable | None = None
-        passed: list[gangs.Gang] = []
+        reserves = state.config.mode == "backfill"
+        between = timetables.Conservative(state.snapshot, state.held, self.now) if reserves else timetables.Easy()
         for entry in itertools.islice(queued, state.config.easy_depth):
-            candidate = self._candidate(entry, known)
-            if candidate is not None and ahead is None:
-                ahead = self._shadow(head)
-                if state.config.mode == "backfill":
-                    timetable = timetables.of_running(state.snapshot, state.held, now)
-                    timetable.reserve(head, ahead.time)
-            if candidate is not None and timetable is not None:
-                while passed:
-                    timetable.reserve(passed.pop(0))
-                candidate = candidate if timetable.shortage(entry.gang) is None else None
-            if candidate is None or ahead is None or not self._overtake(entry, candidate, ahead):
-                passed.append(entry.gang)
-            elif timetable is not None:
-                timetable.take(entry.gang)
+            started = False
+            if (candidate := self._candidate(entry, known)) is not None:
+                ahead = ahead or self._shadow(head)
+                started = between.allows(entry.gang, ahead) and self._overtake(entry, candidate, ahead)
+            between.add(entry.gang, started)
 
     def _overtake(self, entry: queues.Waiting, candidate: backfill.Candidate, ahead: backfill.Shadow) -> bool:
         """Start a gang behind the head unless the head would start later; return whether it started."""

@@ -8,9 +8,9 @@ hundred times as much.
 import bisect
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from scheduler.gang import holdings
+from scheduler.gang import backfill, holdings
 from scheduler.model import gangs
 from scheduler.snapshot import snapshots
 
@@ -51,6 +51,44 @@ class Timetable:
 
     def _end(self, gang: gangs.Gang, start: int) -> float:
         return self.times[start] + (gang.expected_s or math.inf)
+
+
+class Easy:
+    """The gangs behind the head of the queue in mode ``easy``: none has a reservation."""
+
+    def allows(self, gang: gangs.Gang, ahead: backfill.Shadow) -> bool:
+        """Return whether a gang may start before those that were added."""
+        return True
+
+    def add(self, gang: gangs.Gang, started: bool) -> None:
+        """Take note of the next gang in the queue."""
+
+
+@dataclass(slots=True, eq=False)
+class Conservative(Easy):
+    """The same in mode ``backfill``: each that waits has a reservation."""
+
+    snapshot: snapshots.Snapshot
+    held: Iterable[holdings.Holding]
+    now: float
+    _timetable: Timetable | None = None
+    _unreserved: list[gangs.Gang] = field(default_factory=list)
+
+    def allows(self, gang: gangs.Gang, ahead: backfill.Shadow) -> bool:
+        """Return whether a gang may start before those that were added."""
+        if self._timetable is None:
+            self._timetable = of_running(self.snapshot, self.held, self.now)
+            self._timetable.reserve(ahead.head, ahead.time)
+        while self._unreserved:
+            self._timetable.reserve(self._unreserved.pop(0))
+        return self._timetable.shortage(gang) is None
+
+    def add(self, gang: gangs.Gang, started: bool) -> None:
+        """Take note of the next gang in the queue."""
+        if started and self._timetable is not None:
+            self._timetable.take(gang)
+        else:
+            self._unreserved.append(gang)
 
 
 def of_running(snapshot: snapshots.Snapshot, held: Iterable[holdings.Holding], now: float) -> Timetable:
