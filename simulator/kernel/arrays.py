@@ -151,7 +151,7 @@ def rule_of(scored: scorings.Scoring) -> Rule:
         thresholds=tables.thresholds,
         residual=tables.prices.residual.copy(),  # numba compiles everything again for an array that is read-only
         kappa=tables.prices.kappa,
-        pressure=tables.prices.pressure[order],
+        pressure=tables.prices.pod_pressure[order],
         peak=tables.rings.peak,
         peak_start=tables.rings.start,
         peak_masks=tables.rings.masks,

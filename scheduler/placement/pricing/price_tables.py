@@ -3,8 +3,9 @@
 The tables are made once per target. Floating point stays inside this file: what leaves it is rounded to integers.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 import numpy as np
@@ -30,6 +31,14 @@ QUANTILES = (1, 2, 3, 4, 5, 6, 7, 8)
 
 STRANDED_SCALE = 1024
 
+FABRIC_PRESSURE = 500
+"""Added to the pressure of a node in a multi-node NVLink fabric (NVL72) for standalone pods, per mille.
+
+Only gangs can use the fabric, and they have no other place that is as fast. With the default weights this outweighs the
+bandwidth that a pod gains over an HGX H100, but not that over PCIe. At 2,000 pods crowd onto PCIe machines and run slowly there,
+and the mean wait in the demonstration is over three times as long as without this price.
+"""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Prices:
@@ -45,18 +54,29 @@ class Prices:
         Demand that insists on the node's GPU model, per mille of that model's capacity.
     whole : dict of int to int
         Per machine size, the share (per 1024) of the target's GPU demand that needs whole machines of that size.
+    on_fabric : ndarray of bool, shape (N,)
+        Nodes of a multi-node NVLink fabric.
+    pod_pressure : ndarray of int64, shape (N,)
+        The pressure that a standalone pod pays: `pressure`, and `FABRIC_PRESSURE` on such nodes.
     """
 
     residual: NDArray[np.int64]
     kappa: NDArray[np.int64]
     pressure: NDArray[np.int64]
     whole: dict[int, int]
+    on_fabric: NDArray[np.bool_] | bool = False
+    pod_pressure: NDArray[np.int64] = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "pod_pressure", self.pressure + FABRIC_PRESSURE * self.on_fabric)
 
 
 def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Prices:
     """Derive the tables; a second or two for a hundred sizes of shared requests, kept for the target."""
     kappa = kappas(wanted) * 1000 // cpu_burden(fleet, wanted)
-    return Prices(residual_values(wanted), kappa, pressures(fleet, wanted), whole_machine_shares(wanted))
+    return Prices(
+        residual_values(wanted), kappa, pressures(fleet, wanted), whole_machine_shares(wanted), _on_fabric(fleet)
+    )
 
 
 def unpriced(fleet: topologies.Topology) -> Prices:
@@ -227,6 +247,8 @@ def pressures(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDA
 
     A request that names several models is spread over them by their capacity.
     """
+    if not any(item.pod.gpu_models for item in wanted.items):
+        return np.zeros(len(fleet.nodes), dtype=np.int64)
     model = np.array([machine.gpus[0].model.name if machine.gpus else "" for machine in fleet.nodes])
     capacity = {str(name): int(fleet.gpus[model == name].sum()) for name in np.unique(model) if name}
     total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
@@ -238,6 +260,13 @@ def pressures(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDA
             for name in named:
                 price[name] += share * fleet.total_gpus / sum(capacity[other] for other in named)
     return np.array([round(1000 * price.get(str(name), 0.0)) for name in model], dtype=np.int64)
+
+
+def _on_fabric(fleet: topologies.Topology) -> NDArray[np.bool_]:
+    """Return which nodes share an NVLink fabric with another node; a single HGX machine may report one too."""
+    fabrics = [machine.gpus[0].fabric_id if machine.gpus else "" for machine in fleet.nodes]
+    nodes = Counter(fabrics)
+    return np.array([bool(fabric) and nodes[fabric] > 1 for fabric in fabrics], dtype=np.bool_)
 
 
 def whole_machine_shares(wanted: targets.TargetWorkload) -> dict[int, int]:

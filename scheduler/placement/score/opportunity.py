@@ -9,7 +9,7 @@ open           the node had all its GPUs free
 value          worth lost by the GPUs touched: what requests of the target can still make of each residual, or of the
                memory slices that partitions leave
 gpu_left       what is left on the shared GPU
-pressure       the pod takes a GPU model on which other demand insists
+pressure       the pod takes a GPU model on which other demand insists, or a node of a multi-node NVLink fabric
 left_cpu       for pods without GPUs: free GPU of the node, in eighths
 bandwidth      GPUs of a pod of several, times the share by which their best ring here falls short of the fleet's best
 scarcity       see `opening_prices`: grows as untouched machines run short; the only term that reads the whole fleet
@@ -45,7 +45,7 @@ def opportunity_cost(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand,
     need = w.total_gpu_milli
     cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, total - need) - stranded(t, cpu, total))
     cost += t.weights["left"] * 125 * (total - need)
-    cost += t.weights["pressure"] * t.prices.pressure[nodes] * need
+    cost += t.weights["pressure"] * t.prices.pod_pressure[nodes] * need
     cost += t.weights["open"] * MICRO * untouched(s, nodes)
     if w.kind is requests.RequestKind.WHOLE:
         return cost + _whole(t, s, w, free, cpu, nodes), np.full(len(nodes), -1, dtype=np.int8)
