@@ -56,12 +56,23 @@ def run_gangs(traces: Path | None, check: bool) -> None:
 @click.option("--traces", type=click.Path(path_type=Path), help="Folder with elasticflow/ and gavel-philly/.")
 @click.option("--seeds", default=waits.SEEDS, show_default=True, help="Draws of weeks of each trace at each load.")
 @click.option("--jobs", default=0, show_default=True, help="Jobs of each draw; 0 for as many as the trace has.")
+@click.option(
+    "--only",
+    type=click.Choice(["capacity", "waits", "demonstration", "forecasts"]),
+    help="Take one part, and write time-PART.json.",
+)
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
-def run_time(traces: Path | None, seeds: int, jobs: int, check: bool) -> None:
+def run_time(traces: Path | None, seeds: int, jobs: int, only: str | None, check: bool) -> None:
     """Take answers about capacity, forecasts of starts, and waits beside those of other schedulers."""
     made = waits.Bench(traces, seeds, jobs)
-    measurements = itertools.chain(room.measurements(), waits.measurements(made), forecasts.measurements(traces, jobs))
-    finish("time", list(progress(figure.take("time", measurements))), check)
+    parts = {
+        "capacity": room.measurements(),
+        "waits": waits.measurements(made),
+        "demonstration": waits.demonstration_measurements(made),
+        "forecasts": forecasts.measurements(traces, jobs),
+    }
+    measurements = parts[only] if only else itertools.chain(*parts.values())
+    finish(f"time-{only}" if only else "time", list(progress(figure.take("time", measurements))), check)
 
 
 @bench.command("core")

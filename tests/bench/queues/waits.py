@@ -1,11 +1,13 @@
 """Decisions in time: waits and completion times by Muster's queue and those of its peers, on public traces.
 
 Every draw takes weeks of a trace at random, so that one lucky week decides nothing. Muster and its peers see the same draws.
-Every job declares a run time that is wrong by up to ten times either way: the traces name no owners from whom better ones could
-be learned. Nor do they name tenants or GPU models, so these classes of jobs are compared on the workload of the demonstration.
+Each rule says what its jobs declare. The traces name no templates from which run times could be learned. Nor do they name tenants
+or GPU models, so these classes of jobs are compared on the workload of the demonstration.
 """
 
 import functools
+import itertools
+import statistics
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -17,7 +19,7 @@ from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.placement import scorings
 from scheduler.snapshot import topologies
-from simulator import compiled, demo, outcomes, scenario, workers
+from simulator import compiled, demo, outcomes, replay, scenario, workers
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.planning import demands
@@ -50,17 +52,43 @@ MINUTE = 1 / 60
 CLASSES = ((1, 7), (8, 8), (9, 10_000))
 """Jobs by GPUs: those that share a machine, fill one, and need several."""
 
+LARGE = "64 GPUs or more"
+
+MEAN, P99, OF_LARGE = "mean wait", "p99 of waits", f"mean wait of {LARGE}"
+
+WORST_CLASS = "mean wait of the worst class beside the best peer"
+
+BIN = 1.005
+"""Waits are counted in bins whose limits differ by this factor, so that a percentile can be taken over many replays."""
+
 FEW = 50
 """A class of fewer jobs says nothing."""
 
 
+def undeclared(trace: jobs.Trace, seed: int) -> jobs.Trace:
+    """Return the jobs without declared run times."""
+    return replace(trace, expected_s=np.zeros(len(trace)))
+
+
+def shortest_first(trace: jobs.Trace, seed: int) -> jobs.Trace:
+    """Return the jobs with priorities that put short declarations first, one for each factor of two."""
+    return replace(trace, priority=-np.log2(np.maximum(1, trace.expected_s)).astype(np.int32))
+
+
+def with_limits(trace: jobs.Trace, seed: int) -> jobs.Trace:
+    """Return the jobs with time limits as Slurm has them: never too short, and up to `WRONG` times too long."""
+    factors = WRONG ** np.random.default_rng(seed + 1).uniform(0, 1, len(trace))
+    return replace(trace, expected_s=trace.duration_s * factors)
+
+
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A scheduler as the simulator replays it: where gangs go, and who goes first."""
+    """A scheduler as the simulator replays it: where gangs go, who goes first, and what it is told of the jobs of `demand`."""
 
     name: str
     policy: str
     queue: queue_config.QueueConfig = queue_config.QueueConfig()
+    told: Callable[[jobs.Trace, int], jobs.Trace] = lambda trace, seed: trace
 
 
 MUSTER = Rule("Muster", "muster", queue_config.QueueConfig("quick", least_bandwidth=60))
@@ -71,7 +99,13 @@ PEERS = (
     Rule("DRA first fit", "dra-first-fit"),
     Rule("kube-scheduler", "least-allocated"),
 )
-RULES = (MUSTER, SKIP, *PEERS)
+UNDECLARED = replace(MUSTER, name="nothing declared", told=undeclared)
+SHORTEST = Rule("shortest first", "kueue-tas-best-fit", told=shortest_first)
+BACKFILL = Rule("Slurm's back-fill", "kueue-tas-best-fit", queue_config.QueueConfig("backfill"), with_limits)
+COMPARED = (MUSTER, UNDECLARED, SHORTEST, BACKFILL)
+"""Rules that are shown beside the best peer."""
+
+RULES = (*COMPARED, SKIP, *PEERS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +120,7 @@ class Draw:
 
 Sums = Counter[str]
 """Over one or several replays: `jobs`, their hours (`wait`, `completion`, `least`), `replays` and their `utilisation`; and for
-each class of jobs `jobs: CLASS` and `wait: CLASS`.
+each class of jobs `jobs: CLASS` and `wait: CLASS`. `bin: N` counts the waits of up to ``BIN ** N`` seconds.
 """
 
 
@@ -108,16 +142,21 @@ def demand(path: Path, load: float = LOAD, seed: int = 0, most: int = 0) -> jobs
 def replayed(draw: Draw, stopped: Callable[[], bool]) -> dict[str, Sums]:
     """Replay a draw under every rule: a trace on 80 nodes with 8 GPUs each, the demonstration on its own fleet."""
     if draw.path is None:
-        made = (
-            replace(demo.build().scenario(policies.load(rule.policy), draw.seed), queue=rule.queue) for rule in RULES
-        )
-        ended = [each.replay().run(stopped=stopped) for each in made]
-    else:
-        trace = demand(draw.path, draw.load, draw.seed, draw.most)
-        target, times = scenario.target_of(trace), runtimes.by_name("collectives")
-        scored = ((scorings.compile_scoring(policies.load(rule.policy), fleet(), target), rule.queue) for rule in RULES)
-        ended = [compiled.Compiled(trace, scoring, queue, times=times).finish() for scoring, queue in scored]
-    return {rule.name: summed(outcome) for rule, outcome in zip(RULES, ended, strict=True)}
+        return {rule.name: summed(demonstration(rule, draw.seed).run(stopped=stopped)) for rule in (MUSTER, *PEERS)}
+    trace = demand(draw.path, draw.load, draw.seed, draw.most)
+    target, times = scenario.target_of(trace), runtimes.by_name("collectives")
+    scoring = functools.cache(lambda policy: scorings.compile_scoring(policies.load(policy), fleet(), target))
+    made = (
+        compiled.Compiled(rule.told(trace, draw.seed), scoring(rule.policy), rule.queue, times=times) for rule in RULES
+    )
+    sums = {rule.name: summed(each.finish()) for rule, each in zip(RULES, made, strict=True)}
+    sums[MUSTER.name]["least"] = float(least_waits.total_s(trace, GPUS) + trace.duration_s.sum()) / HOUR
+    return sums
+
+
+def demonstration(rule: Rule, seed: int) -> replay.Replay:
+    """Return the replay of a draw of the demonstration."""
+    return replace(demo.build().scenario(policies.load(rule.policy), seed), queue=rule.queue).replay()
 
 
 @functools.cache
@@ -136,13 +175,28 @@ def summed(outcome: outcomes.Outcome) -> Sums:
         "jobs": len(wait),
         "wait": wait.sum(),
         "completion": wait.sum() + outcome.jobs.run_s.sum() / HOUR,
-        "least": (least_waits.total_s(trace, outcome.topology.total_gpus) + trace.duration_s.sum()) / HOUR,
         "replays": 1,
         "utilisation": 100 * figures.utilisation(outcome),
     }
     for name, rows in classes(trace):
         sums |= {f"jobs: {name}": rows.sum(), f"wait: {name}": wait[rows].sum()}
-    return Counter({name: float(value) for name, value in sums.items()})
+    return Counter({name: float(value) for name, value in (sums | binned(outcome.jobs.wait_s)).items()})
+
+
+def binned(wait_s: np.ndarray) -> dict[str, int]:
+    """Return how many waits are in each bin."""
+    bins, counts = np.unique(np.ceil(np.log(np.maximum(1, wait_s)) / np.log(BIN)).astype(int), return_counts=True)
+    return {f"bin: {number}": count for number, count in zip(bins.tolist(), counts.tolist(), strict=True)}
+
+
+def hours(sums: Sums, measure: str) -> float | None:
+    """Return `MEAN`, `P99` or `OF_LARGE` of some replays; None if they have too few such jobs."""
+    if measure == P99:
+        bins = sorted(int(key.removeprefix("bin: ")) for key in sums if key.startswith("bin: "))
+        below = np.cumsum([sums[f"bin: {number}"] for number in bins])
+        return BIN ** bins[np.searchsorted(below, 0.99 * sums["jobs"])] / HOUR
+    of = f": {LARGE}" if measure == OF_LARGE else ""
+    return sums[f"wait{of}"] / sums[f"jobs{of}"] if sums[f"jobs{of}"] >= FEW else None
 
 
 def classes(trace: jobs.Trace) -> Iterator[tuple[str, np.ndarray]]:
@@ -150,6 +204,7 @@ def classes(trace: jobs.Trace) -> Iterator[tuple[str, np.ndarray]]:
     size = figures.sizes(trace)
     for least, most in CLASSES:
         yield f"{least} to {most} GPUs", (size >= least) & (size <= most)
+    yield LARGE, size >= 64
     for number, tenant in enumerate(trace.tenants if len(trace.tenants) > 1 else ()):
         yield f"tenant {tenant}", trace.tenant == number
     models = np.array([" or ".join(shape.gang.roles[0].request.gpu_models) for shape in trace.shapes])[trace.shape]
@@ -182,29 +237,41 @@ class Bench:
     @functools.cache  # noqa: B019
     def sums(self, trace: str = "") -> dict[str, Sums]:
         """Return what every rule comes to on a trace at all loads together, on all traces, or in the `DEMONSTRATION`."""
-        seeds = range(1, self.seeds + 1)
         if trace == DEMONSTRATION:
-            draws = [Draw(None, LOAD, seed) for seed in seeds]
-        elif trace:
-            [path] = [path for path in self.paths() if path.stem == trace]
-            draws = [Draw(path, load, seed, self.most) for load in LOADS for seed in seeds]
-        else:
-            return together(self.sums(path.stem) for path in self.paths())
-        return together(workers.answers(replayed, draws, workers.default()))
+            draws = [Draw(None, LOAD, seed) for seed in range(1, self.seeds + 1)]
+            return together(workers.answers(replayed, draws, workers.default()))
+        return self._by_trace()[trace] if trace else together(self._by_trace().values())
+
+    @functools.cache  # noqa: B019
+    def _by_trace(self) -> dict[str, dict[str, Sums]]:
+        """Replay all traces with one set of processes, each of which takes seconds to load compiled code."""
+        paths, seeds = self.paths(), range(1, self.seeds + 1)
+        draws = [Draw(path, load, seed, self.most) for path in paths for load in LOADS for seed in seeds]
+        answers = workers.answers(replayed, draws, workers.default())
+        return {path.stem: together(itertools.islice(answers, len(draws) // len(paths))) for path in paths}
 
     def beside(self, field: str, trace: str) -> tuple[float, str]:
         """Return Muster's mean as a share of the best peer's, in percent, and the means of all."""
         means = {name: sums[field] / sums["jobs"] for name, sums in self.sums(trace).items()}
-        note = ", ".join(f"{name} {hours:.2f} h" for name, hours in means.items())
+        note = ", ".join(f"{name} {mean:.2f} h" for name, mean in means.items())
         return share(means[MUSTER.name], min(means[peer.name] for peer in PEERS)), note
+
+    def compared(self, rule: Rule, measure: str, trace: str = "") -> tuple[float, str] | None:
+        """Return a rule's measure as a share of the best peer's, in percent, and both; None without such jobs."""
+        own, *peers = (hours(self.sums(trace)[each.name], measure) for each in (rule, *PEERS))
+        return None if own is None else (share(own, min(peers)), f"{own:.2f} h (peers {min(peers):.2f} h)")
+
+    def median(self, rule: Rule, measure: str) -> tuple[float, str]:
+        """Return the median of `compared` over the traces that have such jobs, and the share of each."""
+        found = {path.stem: each[0] for path in self.paths() if (each := self.compared(rule, measure, path.stem))}
+        return statistics.median(found.values()), ", ".join(f"{name} {value:.0f}" for name, value in found.items())
 
     def least_completion(self) -> tuple[float, str]:
         """Return the mean completion time that no scheduler can stay below, as a share of the best peer's."""
         sums = self.sums()
-        hours = sums[MUSTER.name]["least"] / sums[MUSTER.name]["jobs"]
-        return share(
-            hours, min(sums[peer.name]["completion"] / sums[peer.name]["jobs"] for peer in PEERS)
-        ), f"{hours:.2f} h"
+        least = sums[MUSTER.name]["least"] / sums[MUSTER.name]["jobs"]
+        best = min(sums[peer.name]["completion"] / sums[peer.name]["jobs"] for peer in PEERS)
+        return share(least, best), f"{least:.2f} h"
 
     def worst_class(self, trace: str) -> tuple[float, str]:
         """Return the mean wait of the class that fares worst beside the best peer, and that of every class."""
@@ -233,21 +300,21 @@ class Bench:
 
 def together(answers: Iterable[dict[str, Sums] | None]) -> dict[str, Sums]:
     """Add up the sums of each rule."""
-    totals: dict[str, Sums] = {rule.name: Counter() for rule in RULES}
+    totals: dict[str, Sums] = {}
     for answer in answers:
         assert answer is not None
         for name, sums in answer.items():
-            totals[name].update(sums)
+            totals.setdefault(name, Counter()).update(sums)
     return totals
 
 
-def share(hours: float, other: float) -> float:
+def share(mean: float, other: float) -> float:
     """Return a mean as a share of another one, in percent."""
-    return 100 * max(MINUTE, hours) / max(MINUTE, other)
+    return 100 * max(MINUTE, mean) / max(MINUTE, other)
 
 
 def measurements(made: Bench) -> Iterator[tuple[str, figure.Measurement]]:
-    """Yield Muster's figures beside the best peer's."""
+    """Yield the figures of the public traces."""
     try:
         names: Sequence[str] = [path.stem for path in made.paths()]
     except figure.Missing:
@@ -257,7 +324,15 @@ def measurements(made: Bench) -> Iterator[tuple[str, figure.Measurement]]:
             yield f"{words}: {name}", functools.partial(made.beside, field, name)
         yield f"{words}, all traces", functools.partial(made.beside, field, "")
     yield "least completion time of any scheduler beside it", made.least_completion
-    for name, trace in (("all traces", ""), (DEMONSTRATION, DEMONSTRATION)):
-        yield f"mean wait of the worst class beside the best peer: {name}", functools.partial(made.worst_class, trace)
+    yield f"{WORST_CLASS}: all traces", functools.partial(made.worst_class, "")
     yield "mean wait beside the queue skip", made.wait_beside_skip
     yield "utilisation below that of the queue skip", made.utilisation_below_skip
+    for rule in COMPARED:
+        for measure in (MEAN, P99, OF_LARGE):
+            yield f"{measure}, median trace: {rule.name}", functools.partial(made.median, rule, measure)
+            yield f"{measure}, all traces: {rule.name}", functools.partial(made.compared, rule, measure)
+
+
+def demonstration_measurements(made: Bench) -> Iterator[tuple[str, figure.Measurement]]:
+    """Yield the figure of the demonstration."""
+    yield f"{WORST_CLASS}: {DEMONSTRATION}", functools.partial(made.worst_class, DEMONSTRATION)
