@@ -63,7 +63,8 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
         return None
     deadline, lasts_s = machine.now, 0
     if config.mode == "quick":
-        deadline, lasts_s = deadlines.deadline(machine.now, gang, expected_s, config), deadlines.step_s(expected_s)
+        own_s = machine.expected_s(gang)
+        deadline, lasts_s = deadlines.deadline(machine.now, gang, own_s, config), deadlines.step_s(own_s or expected_s)
     key = -gang.priority, deadline if config.mode == "quick" else 0.0, sys.maxsize
     starving = machine.reservations.starving
     ahead = starving is not None and machine.standing(gang, key) < starving.key

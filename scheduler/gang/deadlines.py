@@ -5,6 +5,10 @@ times, so that no gang that arrives after a deadline goes before its gang. Large
 that run as long, since they have to wait longer for capacity once it is their turn: by the fourth root of their GPUs no size
 waits longer than where everybody may overtake, on public traces and with predictions that are wrong by up to ten times.
 By the square root all gangs together wait 8 % longer, and gangs of over 16 GPUs 12 % shorter.
+
+That takes a run time of the gang's own: declared, or learned from its template. Without one, the deadline grows with the gang's
+GPUs, so that small gangs go first and gangs of one size keep their order. The run times of other gangs are too poor a guess for
+this: an order by them gains nothing in the mean, makes the longest waits up to twice as long, and reserves nodes too early.
 """
 
 import math
@@ -50,10 +54,17 @@ def deadline(
     expected_s: float | None,
     config: queue_config.QueueConfig = queue_config.QueueConfig(),
 ) -> float:
-    """Return the starvation deadline of a gang that was submitted at a time."""
+    """Return the starvation deadline of a gang that was submitted at a time.
+
+    Parameters
+    ----------
+    expected_s : float or None
+        `RunTimes.own_s`; 0 or None if the gang has no run time of its own.
+    """
     bounds = bounds_of(config)
-    lasts_s = UNKNOWN_S if expected_s is None else expected_s
-    return submitted + min(bounds.longest_s, bounds.stretch * lasts_s / earlier(gang, config))
+    if expected_s or gang.serves:  # a replica has no run time to declare, and must not fall behind all jobs for that
+        return submitted + min(bounds.longest_s, bounds.stretch * (expected_s or UNKNOWN_S) / earlier(gang, config))
+    return submitted + min(bounds.longest_s, bounds.stretch * UNKNOWN_S * _gpus(gang))
 
 
 def bounds_of(config: queue_config.QueueConfig) -> Bounds:
@@ -64,6 +75,11 @@ def bounds_of(config: queue_config.QueueConfig) -> Bounds:
 def earlier(gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
     """Return how many times earlier a gang's deadline is than that of a single GPU that runs as long; in every queue."""
     return math.sqrt(math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE))
+
+
+def _gpus(gang: gangs.Gang) -> float:
+    """Return a gang's GPUs, at least 1: a gang without any would be past its deadline at once."""
+    return max(1.0, quotas.gpu_milli(gang) / quotas.WHOLE)
 
 
 def step_s(expected_s: float | None) -> int:

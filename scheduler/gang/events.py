@@ -21,8 +21,8 @@ class GangSubmitted:
     queued_us : int
         Its place among its equals, the lowest first; 0 for the last.
     lasts_s : float or None
-        The run time that was expected of it when it got its place. Its deadline follows from that for good. With None,
-        the machine judges anew each time that it queues the gang.
+        The run time that was expected of it when it got its place. Its deadline follows from that for good; with 0,
+        from its size. With None, the machine judges anew each time that it queues the gang.
     instead_of : str
         A gang that has kept devices for this one, whose name was not known. It ends, and this one has the first choice.
     """

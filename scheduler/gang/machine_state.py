@@ -707,14 +707,14 @@ class MachineState:
         """Return a gang's starvation deadline and its expected run time; both are 0 where the queue does not ask."""
         if self.config.mode != "quick":
             return 0.0, 0
-        expected_s = self.lasts_s[gang.name] if gang.name in self.lasts_s else self.runs.expected_s(gang)
+        own_s = self.lasts_s[gang.name] if gang.name in self.lasts_s else self.expected_s(gang)
         submitted = self.submitted.setdefault(gang.name, now)
-        return deadlines.deadline(submitted, gang, expected_s, self.config), deadlines.step_s(expected_s)
+        lasts_s = deadlines.step_s(own_s or self.runs.expected_s(gang))
+        return deadlines.deadline(submitted, gang, own_s, self.config), lasts_s
 
     def expected_s(self, gang: gangs.Gang) -> float:
-        """Return the run time that would set a gang's deadline if it came now."""
-        expected_s = self.runs.expected_s(gang)
-        return deadlines.UNKNOWN_S if expected_s is None else expected_s
+        """Return the run time that would set a gang's deadline if it came now; 0 if its size would."""
+        return self.runs.own_s(gang)
 
     def drop(self, entry: queues.Waiting, never: reasons.Rejection) -> None:
         """Reject a gang that waits."""

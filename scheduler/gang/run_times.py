@@ -103,6 +103,12 @@ class RunTimes:
             return float(statistics.median_high(longer)) if longer else 2 * ran_s
         return None
 
+    def own_s(self, gang: gangs.Gang) -> float:
+        """Return the run time that a gang's template or declaration predicts, 0 if neither does."""
+        if gang.expected_s or any(kind in self._runs for kind in own_kinds(gang)):
+            return self.expected_s(gang) or 1.0
+        return 0.0
+
     def drawn_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
         """Return a run time that a gang may well have in all: a share, above 0 and below 1, of its likes end before.
 

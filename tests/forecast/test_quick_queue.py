@@ -141,7 +141,35 @@ def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():
     assert deadlines.deadline(100, gang("g", 1, 1), 50) == 500
     assert deadlines.deadline(100, gang("g", 4, 4), 50) == 300
     assert deadlines.deadline(7, gang("g", 1, 1), 1e9) == deadlines.deadline(7, gang("g", 64, 4), 1e9) == 7 + week
-    assert deadlines.deadline(0, gang("g", 4, 4), None) == 4 * HOUR
+
+
+def test_without_a_run_time_of_its_own_the_deadline_grows_with_the_size():
+    hours = [deadlines.deadline(0, gang("g", *size), None) / HOUR for size in ((1, 0), (1, 1), (4, 4), (64, 4))]
+    assert hours == [8, 8, 128, 7 * 24]
+    assert deadlines.deadline(0, gang("replica", 4, 4, serves=True), None) == 4 * HOUR
+
+
+def test_without_declarations_small_gangs_go_first_and_equal_ones_keep_their_order():
+    """Whatever is learned of other gangs between the submissions."""
+    machine = core(mode="quick")
+    submit(machine, 0, *(gang(f"runs-{number}", 1) for number in range(6)))
+    machine.handle(events.GangFinished("runs-0"), 5 * HOUR)
+    submit(machine, 5 * HOUR, gang("brief", 1), gang("large", 3), gang("first", 2))
+    for name, following in (("brief", "next"), ("next", "last")):
+        machine.handle(events.GangFinished(name), machine.now + 1)
+        submit(machine, machine.now, gang(following, 1))
+    submit(machine, machine.now, gang("second", 2), gang("small", 1, 1))
+    assert [entry.gang.name for entry in machine.queue.in_order()] == ["small", "first", "second", "large"]
+
+
+def test_a_gang_keeps_the_place_that_its_size_gave_it_when_its_template_becomes_known():
+    """As under a new leader, which is told what the record says."""
+    machine = core(mode="quick")
+    submit(machine, 0, gang("earlier", 1, template="Job/a"))
+    machine.handle(events.GangFinished("earlier"), 10)
+    submit(machine, 10, gang("all", 6))
+    machine.handle(events.GangSubmitted(gang("waits", 1, 2, template="Job/a"), lasts_s=0.0), 10)
+    assert machine.queue.waiting["waits"].key[1] == 10 + 16 * HOUR
 
 
 QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)
@@ -161,7 +189,7 @@ def test_nobody_borrows_what_its_owner_waits_for(mode: str):
 def test_an_elastic_gang_borrows_nothing_while_owners_wait():
     machine = core(mode="quick", quotas=QUOTAS)
     submit(machine, 0, gang("all", 6, tenant="a"))
-    submit(machine, 1, gang("elastic", 6, tenant="a", min_member=1), gang("b", 3, tenant="b"))
+    submit(machine, 1, gang("elastic", 6, tenant="a", min_member=1, expected_s=60.0), gang("b", 3, tenant="b"))
     assert starts(machine.handle(events.GangFinished("all"), 2)) == ["elastic", "b"]
     assert len(machine.held["elastic"].placement.grants) == 3
 

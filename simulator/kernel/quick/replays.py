@@ -1,4 +1,4 @@
-"""The loop of a replay with the queue ``quick``, compiled: twin of ``gang.serving``, ``kept_nodes`` and ``better_places``."""
+"""The loop of a replay with the queue ``quick``, compiled: twin of ``serving``, ``reserved_nodes``, ``better_placements``."""
 
 import numpy as np
 
@@ -51,15 +51,18 @@ def _enqueue(s, job):  # type: ignore[no-untyped-def]
     lasts_s = run_times.expected_s(s.known, job, 0.0)
     if lasts_s == run_times.UNKNOWN:
         lasts_s = s.known.unknown_s
-    queues.add(s.queue, job, s.jobs.kind[job], _due(s, job, lasts_s), lasts_s)
+    queues.add(s.queue, job, s.jobs.kind[job], _deadline(s, job), lasts_s)
     kept = s.plans.kept[JOB]
     if kept != NOBODY and queues.is_before(s.queue, job, kept):
         s.queue.blocked[s.queue.shape[job]] = False  # its like may have been refused only for being behind
 
 
 @jit.hot
-def _due(s, job, lasts_s):  # type: ignore[no-untyped-def]
-    return s.jobs.submit[job] + min(s.rules.longest_s, s.rules.stretch * lasts_s / s.rules.earlier[s.jobs.kind[job]])
+def _deadline(s, job):  # type: ignore[no-untyped-def]
+    kind, declared = s.jobs.kind[job], s.known.declared[job]
+    if not declared:
+        return s.jobs.submit[job] + s.rules.undeclared_s[kind]
+    return s.jobs.submit[job] + min(s.rules.longest_s, s.rules.stretch * declared / s.rules.earlier[kind])
 
 
 @jit.hot
@@ -106,7 +109,7 @@ def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
     if lasts_s == run_times.UNKNOWN:
         return False
     longer_s = s.rules.communication * lasts_s * (s.rules.best[s.jobs.kind[job]] / max(1, speed) - 1)
-    until = min(_due(s, job, lasts_s), s.jobs.submit[job] + longer_s)
+    until = min(_deadline(s, job), s.jobs.submit[job] + longer_s)
     if until <= s.run.time[NOW]:
         return False
     ended = 0

@@ -27,6 +27,7 @@ UNTIL, SEARCH_AT, WAKES_AT = range(3)
 class Rules(NamedTuple):
     """The queue's settings; by class, how many times `earlier` its jobs are due, and their `best` bandwidth on the empty fleet.
 
+    `undeclared_s` is the time until the deadline of a job that declares no run time, by class.
     Constants of the machine are passed too: numba would keep code with their old values.
     """
 
@@ -37,6 +38,7 @@ class Rules(NamedTuple):
     rest_s: float
     earlier: Floats
     best: Ints
+    undeclared_s: Floats = np.zeros(0)
 
 
 class Plans(NamedTuple):
@@ -83,6 +85,7 @@ def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: 
         rest_s=reserved_nodes.REST_S,
         earlier=np.array([deadlines.earlier(gang, config) for gang in examples], dtype=np.float64),
         best=np.array(best, dtype=np.int64),
+        undeclared_s=np.array([deadlines.deadline(0.0, gang, None, config) for gang in examples], dtype=np.float64),
     )
 
 
