@@ -45,7 +45,7 @@ class Sample:
 
 @dataclass(slots=True)
 class Run:
-    """What a run came to; `ended` and `started` count gangs after the warm-up."""
+    """What a run came to; `ended` and `started` count gangs that came after the warm-up."""
 
     seconds: float
     samples: list[Sample] = field(default_factory=list)
@@ -76,6 +76,7 @@ class Churn:
     racks: deque[presets.Fleet] = field(default_factory=deque)
     numbers: Iterator[int] = field(default_factory=itertools.count)
     began: float = 0.0
+    changed: bool = False
 
     async def play(self) -> None:
         for _ in range(RACKS):
@@ -85,24 +86,26 @@ class Churn:
         second = product.Product(sites.of(self.home, product.NOBODY), self.api, f"{product.NAME}-2")
         await first.register()
         first.start()
-        second.start(standby=True)
+        await second.start_standby()
         self.began = time.monotonic()
         async with asyncio.TaskGroup() as group:
             playing = [group.create_task(self._gangs()), group.create_task(self._nodes())]
             await self._sample((first, second), WARM_UP / 2)
-            stock.say("killing the leader")
-            await second.register()
-            first.part.kill()
-            while not second.leads():
-                if self._share() > 1:
-                    raise figure.Missing(f"the standby did not take over:\n{second.part.tail()}")
-                await asyncio.sleep(0.5)
-            first.start(standby=True)
+            await self._change_leader(first, second)
             await self._sample((second, first), 1)
             if not second.leads():
                 raise figure.Missing(f"the leader changed a second time:\n{second.part.tail()}")
             for task in playing:
                 task.cancel()
+
+    async def _change_leader(self, leader: product.Product, standby: product.Product) -> None:
+        """Kill the leader and start it again as the standby. The warm-up is prolonged if it would end before."""
+        stock.say("killing the leader")
+        await standby.register()
+        leader.part.kill()
+        await asyncio.to_thread(self.home.parts.wait, standby.part, standby.leads, product.SYNC_S)
+        await leader.start_standby()
+        self.began, self.changed = max(self.began, time.monotonic() - WARM_UP * self.run.seconds), True
 
     def _share(self) -> float:
         return (time.monotonic() - self.began) / self.run.seconds
@@ -120,7 +123,7 @@ class Churn:
 
     async def _gangs(self) -> None:
         """Submit a Job of a drawn shape at each step, and end the oldest."""
-        draw = random.Random(0)
+        draw, counted = random.Random(0), deque[bool]()
         for number in itertools.count():
             pace = asyncio.create_task(asyncio.sleep(GANG_S))
             gang = jobs.Gang(draw.choice((1, 2, 4, 8)), draw.choice((1, 2, 4, 8)), claims=draw.random() < 0.5)
@@ -132,16 +135,17 @@ class Churn:
             if gang.pods <= RACK_NODES:
                 job["spec"]["template"]["metadata"]["annotations"][names.REQUIRED_LEVEL] = "rack"
             await self.api.create(paths.of("batch/v1", "jobs", SPACE), job)
+            counted.append(self.changed and self._share() > WARM_UP)
             if number >= GANGS:
-                await self._end(f"job-{number - GANGS}", succeeds=number % 2 == 0)
+                await self._end(f"job-{number - GANGS}", succeeds=number % 2 == 0, counts=counted.popleft())
             if number >= 2 * GANGS:  # a Job that lost a pod while it succeeded would stay for ever
                 await self._delete(f"job-{number - 2 * GANGS}")
             await pace
 
-    async def _end(self, job: str, succeeds: bool) -> None:
+    async def _end(self, job: str, succeeds: bool, counts: bool) -> None:
         pods, _ = await self.api.list(paths.of("v1", "pods", SPACE), labelSelector=f"{jobs.NAME_LABEL}={job}")
         running = [pod["metadata"]["name"] for pod in pods if pod["status"].get("phase") == "Running"]
-        if self._share() > WARM_UP:
+        if counts:
             self.run.ended += 1
             self.run.started += any(pod["spec"].get("nodeName") for pod in pods)
         if succeeds and running and len(running) == len(pods):

@@ -72,12 +72,16 @@ class Product:
         """Apply the ownership rule, and point the webhooks at this replica."""
         await manifests.apply(self.api, self._rules())
 
-    def start(self, standby: bool = False) -> float:
-        """Start the process, and return the seconds until it leads, or is ready as a standby."""
+    def start(self) -> float:
+        """Start the process, and return the seconds until it leads."""
         argv, began = self.site.argv("--identity", self.name), time.monotonic()
-        ready = self.site.ready if standby else self.leads
-        self.site.home.parts.start(self.name, argv, COMPILED, ready, SYNC_S, sites.ROOT)
+        self.site.home.parts.start(self.name, argv, COMPILED, self.leads, SYNC_S, sites.ROOT)
         return time.monotonic() - began
+
+    async def start_standby(self) -> None:
+        """Start the process while another replica leads, and let other tasks run until it is ready."""
+        self.site.home.parts.start(self.name, self.site.argv("--identity", self.name), COMPILED, cwd=sites.ROOT)
+        await asyncio.to_thread(self.site.home.parts.wait, self.part, self.site.ready, SYNC_S)
 
     async def remove(self) -> None:
         """Stop the process, and delete the webhooks and the ownership rule."""
