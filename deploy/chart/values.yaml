@@ -49,6 +49,8 @@ scheduler:
   # Documents for the options --quotas, --fabric and --policy (docs/tuning.md); a change needs no restart.
   #   documents: {quotas: {apiVersion: muster.dev/v1alpha1, kind: Quotas, ...}}
   documents: {}
+  # For each replica. Among 150,000 pods request a whole core and 1Gi. The limit is twice that, since a leader that loses
+  # its Lease reads the cluster again beside what it knows; raise it if your pods have many labels or annotations.
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 2Gi}

@@ -189,7 +189,7 @@ class PoolWatches:
             self._changed.set()
             return
         mirror.stale_since, mirror.is_reported = None, False
-        if isinstance(event, watch.Resumed):
+        if isinstance(event, watch.Resumed | watch.Bookmark):
             self._changed.set()
             return
         before = mirror.items

@@ -26,7 +26,7 @@ class Watches(registry.Collector):
         self._known = known
         self._lists = prometheus_client.Counter(
             "muster_mirror_lists",
-            "Whole lists read of a kind: one at each start of a term, more after gaps.",
+            "Whole lists read of a kind: one at a start, of small kinds at a takeover, more after gaps.",
             ["kind"],
             registry=own,
         )

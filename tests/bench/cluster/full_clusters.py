@@ -79,6 +79,8 @@ async def _take(cluster: still.Cluster) -> tuple[float, ...]:
         gauging, began = asyncio.create_task(gauges.run()), time.process_time()
         async with starts.term(scheduler, 0):
             start_s = time.process_time() - began
+            while scheduler.loop is not None and scheduler.loop.known.gangs.dirty:
+                await asyncio.sleep(0.1)
             await starts.at_rest()
         alone_mib, began = gauges.mib, time.process_time()
         async with starts.term(scheduler, 1), asyncio.timeout(starts.PATIENCE_S):
