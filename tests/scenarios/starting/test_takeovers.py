@@ -237,3 +237,26 @@ async def test_a_start_serves_the_true_head_first_and_leaves_true_statuses_alone
         assert queued(leader.scheduler.loop.machine) == queue
         written = Counter(path.partition("gangplacements/")[2].partition("/")[0] for _, path in leader.writes())
         assert written["gang-y"] and not any(written[key.removeprefix("default/")] for key in queue)
+
+
+async def test_a_standby_takes_over_the_last_accepted_policy_and_follows_its_changes(home, monkeypatch):
+    policies = paths.of(names.API_VERSION, "scoringpolicies")
+
+    async def becomes(generation, rule):
+        async def evaluated():
+            return (await home.api.get(f"{policies}/ours")).get("status", {}).get("observedGeneration") == generation
+
+        await home.api.patch(f"{policies}/ours", {"spec": {"pods": {"rule": rule}}})
+        await home.until(evaluated)
+
+    spec = {"appliesTo": {"cluster": True}, "pods": {"rule": "random"}}
+    item = {"apiVersion": names.API_VERSION, "kind": "ScoringPolicy", "metadata": {"name": "ours"}, "spec": spec}
+    await home.api.create(policies, item)
+    async with second(home, monkeypatch) as replica:
+        await becomes(2, "packing")
+        await becomes(3, "pakcing")
+        await home.stop()
+        await until(home, lambda: replica.scheduler.leading)
+        assert replica.scheduler.loop.machine.scoring.policy.spec.pods.rule == "packing"
+        await becomes(4, "fgd")
+        assert replica.scheduler.loop.machine.scoring.policy.spec.pods.rule == "fgd"
