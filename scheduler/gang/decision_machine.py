@@ -90,10 +90,13 @@ class Machine(machine_state.MachineState):
         self._because = events.describe(event)
         self.now = now
         self.preemptor = ""
+        free_gpus = self.snapshot.free_gpus if self.calendar.entries else math.inf
         freed = self._expire(now)
         freed |= self._note(event, now)
         if self.calendar.entries and isinstance(event, LIFTS_PROTECTION):
             calendars.check_again(self)
+        if self.calendar.entries and self.snapshot.free_gpus > free_gpus:
+            calendars.use_idle_nodes(self)
         if freed:
             self.queue.unblock(self.snapshot.free_gpus)
         if freed or self._queued:
@@ -159,7 +162,11 @@ class Machine(machine_state.MachineState):
         search = self.search_for(gang)
         shrink = self.config.shrink
         offers = (capacity_search.find_offer(search, gang, holders, way, asked, shrink) for way in self.config.offers)
-        return next((offer for offer in offers if offer is not None), None)
+        found = (offer for offer in offers if offer is not None)
+        return next(
+            (offer for offer in found if not any(self.is_reserved_against(move.placement) for move in offer.moves)),
+            None,
+        )
 
     def fits_without(self, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
         """Return whether a gang has capacity for all its pods once some gangs have left; changes nothing.

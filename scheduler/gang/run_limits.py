@@ -10,6 +10,9 @@ from scheduler.model import gangs, time_limits
 REMEMBERED = 2000
 """Workloads of which it is remembered that they were preempted past their soft limit."""
 
+OF_POD = "Pod/"
+"""How the template of a standalone pod begins."""
+
 
 class Limits(NamedTuple):
     """The limits of one gang in seconds; infinite for none."""
@@ -41,5 +44,6 @@ def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Hol
 
 
 def workload(gang: gangs.Gang) -> str:
-    """Return what a gang has in common with its replacement: the next pod of a Deployment has another name."""
-    return f"{gang.tenant}:{gang.template}" if gang.serves and gang.template else gang.name
+    """Return what a gang has in common with its replacement: a controller gives the next pod another name."""
+    renamed = gang.serves or (gang.movable and gang.template.startswith(OF_POD))
+    return f"{gang.tenant}:{gang.template}" if renamed and gang.template else gang.name

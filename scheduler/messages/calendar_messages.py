@@ -57,4 +57,5 @@ wording.define(
         "choose another time or other nodes"
     ),
     TooFewGPUs=_too_few,
+    NoIdleNodes="only {available} of the {wanted} GPUs are usable; it takes further nodes as soon as enough are idle",
 )

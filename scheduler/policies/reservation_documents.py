@@ -168,6 +168,8 @@ def _duration_s(source: document.Document, field: str, text: str) -> float:
 def seconds(text: str, zone: datetime.tzinfo | None = None) -> float:
     """Return the whole seconds since 1970 of a time; `zone` is for one without an offset.
 
+    An offset must agree with a named zone: a leftover `Z` would shift a local time by hours.
+
     >>> seconds("2023-11-14 23:13:20 +01:00"), seconds("2023-11-14", datetime.UTC)
     (1700000000.0, 1699920000.0)
 
@@ -186,7 +188,10 @@ def seconds(text: str, zone: datetime.tzinfo | None = None) -> float:
         offset = datetime.timedelta(hours=int(hours or 0), minutes=int(minutes or 0))
         if offset > datetime.timedelta(hours=14):
             raise ValueError("no time zone has this offset")
-        zone = datetime.timezone(-offset if sign == "-" else offset)
+        named, zone = zone, datetime.timezone(-offset if sign == "-" else offset)
+        written = datetime.datetime(year, month, day, hour, minute, second, tzinfo=zone)
+        if isinstance(named, zoneinfo.ZoneInfo) and written.astimezone(named).utcoffset() != written.utcoffset():
+            raise ValueError(f"its offset is not that of the time zone {named}")
     if zone is None:
         raise ValueError("has no time zone")
     moment = datetime.datetime(year, month, day, hour, minute, second, tzinfo=zone)

@@ -241,6 +241,50 @@ def test_recorded_nodes_survive_a_restart_and_lost_ones_are_replaced():
     days.send(events.TopologyChanged(compiled(NAMES[:-1])))
     assert nodes(days, "block") == R1[:2]
     days.send(events.NodeCordoned(R1[0]))
-    assert nodes(days, "block") == R1[:2] and "more than 4 of the 8 GPUs" in refusal(days, "block")
+    assert nodes(days, "block") == R1[:2] and "only 4 of the 8 GPUs" in refusal(days, "block")
     days.send(events.NodeUncordoned(R1[0]))
     assert not refusal(days, "block")
+
+
+def test_after_the_start_a_lost_node_is_replaced_only_by_an_idle_one():
+    days = Days(core())
+    days.book(replace(BLOCK, recorded=Booking(1000, 2000, "ml", R1[1:])))
+    days.until(1000)
+    days.submit(gang("bystander", 4), 300)
+    days.submit(gang("next", 4), 300)
+    days.send(events.NodeCordoned(R1[1]))
+    days.until(1200)
+    assert list(days.running) == ["bystander"] and "only 4 of the 8 GPUs" in refusal(days, "block")
+    days.until(1400)
+    assert nodes(days, "block") == (R1[0], R1[2]) and not refusal(days, "block")
+    assert days.history() == [("bystander", 1000, 1300, None)]
+
+
+def test_a_new_leader_replaces_no_node_before_it_knows_what_runs():
+    days = Days(core(), now=1500)
+    days.send(events.NodeCordoned(R1[1]))
+    days.book(replace(BLOCK, recorded=Booking(1000, 2000, "ml", R1[1:])))
+    assert nodes(days, "block") == R1[1:]
+
+
+def test_maintenance_keeps_the_nodes_that_are_cordoned_for_it():
+    days = Days(core())
+    days.book(replace(BLOCK, tenant=""))
+    booked = nodes(days, "block")
+    days.until(1000)
+    days.send(events.NodeCordoned(booked[0]))
+    assert nodes(days, "block") == booked and not refusal(days, "block")
+
+
+def test_no_move_to_reserved_nodes_is_offered():
+    days = Days(core(offers=("defragment",)))
+    days.send(events.NodeCordoned(R1[0]))
+    days.send(events.NodeCordoned(R1[1]))
+    days.send(events.NodeCordoned(R1[2]))
+    days.submit(gang("small", 1, movable=True))
+    days.send(events.NodeUncordoned(R1[0]))
+    days.submit(gang("rack", 3, required="rack"))
+    days.until(1000)
+    assert days.machine.offer("rack", 1000).moves
+    days.book(replace(SERVICE, domains=("r1",)))
+    assert days.machine.offer("rack", 1000) is None

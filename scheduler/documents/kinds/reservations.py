@@ -6,7 +6,7 @@ from typing import Any
 
 import pydantic
 
-from scheduler.common import document
+from scheduler.common import bad_input, document
 from scheduler.common.apiserver import timestamps
 from scheduler.documents import definitions, interfaces
 from scheduler.gang import events
@@ -18,6 +18,9 @@ from scheduler.policies import reservation_documents
 
 NAMED = 64
 """Gangs that a status names."""
+
+LATE_S = 600.0
+"""A start that is longer ago is taken for a mistake in the date or the time zone."""
 
 
 class Status(pydantic.BaseModel):
@@ -72,20 +75,43 @@ def _recorded(loop: interfaces.Loop, name: str) -> Booking | None:
 
 
 def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequence[str]:
-    """Warn of a reservation that would be refused now. It is stored all the same: the conflict may be deleted next."""
-    if wanted.end <= timestamps.now():
+    """Warn of a reservation that would be refused now. It is stored all the same: the conflict may be deleted next.
+
+    Raises
+    ------
+    BadInput
+        Its start is in the past, and it would evict gangs before anybody has read a warning.
+    """
+    machine, today = loop.machine, timestamps.now()
+    if wanted.end <= today:
         return [f"it has ended already, at {calendar_messages.moment(wanted.end)}"]
-    if loop.known.look_for(node_admission.Admission(wanted.selector)) or loop.known.fleet_changed:
-        return []  # the machine does not have the labels yet
-    entry = calendars.try_out(loop.machine, wanted, timestamps.now() - loop.clock())
-    return [f"refused: {calendar_states.of(loop.machine, entry, loop.clock()).refusal}"] if entry.refusal else []
+    entry = None  # while the machine does not have the labels
+    if not (loop.known.look_for(node_admission.Admission(wanted.selector)) or loop.known.fleet_changed):
+        entry = calendars.try_out(machine, wanted, today - loop.clock())
+    before = machine.calendar.entries.get(wanted.name)
+    if wanted.start < today - LATE_S and not (before and before.wanted.start <= today < before.wanted.end):
+        nodes = entry.booking.nodes if entry and entry.booking else machine.scoring.topology.row
+        if calendars.in_use(machine, nodes):
+            raise bad_input.BadInput(
+                "is in the past, so gangs would be evicted at once",
+                field="spec.start",
+                value=calendar_messages.moment(wanted.start),
+                remedy=f"check the date and the time zone, or write {calendar_messages.moment(today)} to start now",
+            )
+    warnings = []
+    tenants = {each.name for each in machine.config.tenants}
+    if wanted.tenant and tenants and wanted.tenant not in tenants:
+        warnings.append(f"there is no Tenant {wanted.tenant}, and all other tenants are kept off; check spec.tenant")
+    if entry and entry.refusal:
+        warnings.append(f"refused: {calendar_states.of(machine, entry, loop.clock()).refusal}")
+    return warnings
 
 
 def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Mapping[str, Any]:
     """Return the booking, whether the cluster has what the spec asks for, and whether the nodes are free."""
     state = calendar_states.of(loop.machine, loop.machine.calendar.entries[name], loop.clock())
     reason, words = str(state.phase), state.message
-    if state.phase == "Active" and not state.tenant and (used := calendars.used_by_others(loop.machine, state.nodes)):
+    if state.phase == "Active" and not state.tenant and (used := calendars.in_use(loop.machine, state.nodes)):
         reason = "PodsRemain"
         words = f"terminating pods, or pods of no gang, use GPUs of {reasons.some(used, calendar_messages.NAMED)}"
     conditions = [{"type": "Ready", "status": str(reason == "Active"), "reason": reason, "message": words}]

@@ -12,6 +12,9 @@ from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.snapshot import admissions, snapshots, topologies, trees
 
+SHORT = "NoIdleNodes"
+"""The cause of a reservation that lacks nodes after its start."""
+
 
 @dataclass(frozen=True, slots=True)
 class Circumstances:
@@ -24,9 +27,9 @@ class Circumstances:
     own : set of str
         Nodes that it has already. They are chosen first.
     busy : mapping of node row to int
-        1 where a gang would have to be evicted at the start, 2 where that one may not be. They are chosen last.
+        1 where a gang would have to be evicted at the start, 2 where GPUs would stay in use. They are chosen last.
     started : bool
-        Whether it is in use, and so stays in its domain.
+        Whether it is in use. It then stays in its domain, and takes no busy node: that would evict without notice.
     """
 
     taken: Mapping[str, str]
@@ -53,7 +56,13 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
     others = tuple(sorted({given.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
     if not wanted.gpus:
         return Cause.of("Overlap", reservations=others) if others else _names(fleet, list(gpus))
-    domains = _by_domain(wanted, fleet, {row: count for row, count in free.items() if snapshot.up[row]})
+
+    def is_usable(row: int) -> bool:
+        if fleet.nodes[row].name in given.own:
+            return bool(snapshot.up[row]) or not wanted.tenant  # maintenance cordons and reboots its nodes
+        return bool(snapshot.up[row]) and not (given.started and row in given.busy)
+
+    domains = _by_domain(wanted, fleet, {row: count for row, count in free.items() if is_usable(row)})
     if given.started and (used := [rows for rows in domains if not given.own.isdisjoint(_names(fleet, rows))]):
         domains = used
 
@@ -71,6 +80,8 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
     if choices:
         return _names(fleet, min(choices)[-1])
     most = max(map(total, domains), default=0)
+    if given.started:
+        return Cause.of(SHORT, wanted=wanted.gpus, available=most)
     return Cause.of("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
 
 

@@ -6,7 +6,7 @@ only needed for gangs that were there before, or run longer than expected.
 
 import copy
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.gang import effects, holdings, machine_state
@@ -16,6 +16,9 @@ from scheduler.model import gangs, requests
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause
 
+LASTING = ("NotPreemptible", "DisruptionBudget")
+"""The codes of `protection` that do not end by themselves."""
+
 
 def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float) -> None:
     """Follow the reservations that exist now; `epoch_s` as in `events.CalendarChanged`."""
@@ -24,18 +27,28 @@ def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, 
         each.name: Entry(each, before[each.name].booking if each.name in before else each.recorded) for each in wanted
     }
     state.calendar = reserved_capacity.Calendar(entries, epoch_s)
-    review(state)
+    review(state, restored=entries.keys() - before.keys())
 
 
-def review(state: machine_state.MachineState) -> None:
-    """Book each reservation anew, in order. One that can't be keeps what it has, so no other one takes its nodes."""
+def review(state: machine_state.MachineState, restored: Collection[str] = ()) -> None:
+    """Book each reservation anew, in order. One that can't be keeps what it has, so no other one takes its nodes.
+
+    A new leader books the `restored` ones before it knows what runs, so no node counts as idle for them.
+    """
     calendar, entries = state.calendar, dict(state.calendar.entries)
     for name in sorted(entries, key=lambda name: entries[name].booking is None):  # those that have nodes may free some
-        entries[name] = _booked(state, entries[name], [each for each in entries.values() if each is not entries[name]])
+        others = [each for each in entries.values() if each is not entries[name]]
+        entries[name] = _booked(state, entries[name], others, restored=name in restored)
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
     made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
     state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
     state.queue.follow_calendar(bool(state.reservations.of(Purpose.CALENDAR)))
+
+
+def use_idle_nodes(state: machine_state.MachineState) -> None:
+    """Let reservations that lack nodes after their start have those that became idle, before any gang does."""
+    if any(each.refusal and each.refusal.reason == calendar_nodes.SHORT for each in state.calendar.entries.values()):
+        review(state)
 
 
 def try_out(state: machine_state.MachineState, wanted: AdvanceReservation, epoch_s: float) -> Entry:
@@ -46,7 +59,7 @@ def try_out(state: machine_state.MachineState, wanted: AdvanceReservation, epoch
     return _booked(state, Entry(wanted, before.booking if before else None), list(others.values()))
 
 
-def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry]) -> Entry:
+def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry], restored: bool = False) -> Entry:
     wanted, had, today = entry.wanted, entry.booking, state.now + state.calendar.epoch_s
     if wanted.end <= today:
         return Entry(wanted, had and Booking(wanted.start, wanted.end, wanted.tenant, had.nodes))
@@ -56,10 +69,12 @@ def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry]
         if other.booking and _conflicts(wanted, other.booking, today)
         for node in other.booking.nodes
     }
-    given = calendar_nodes.Circumstances(taken, frozenset(had.nodes if had else ()), {}, started=wanted.start <= today)
+    started = had is not None and max(had.start, wanted.start) <= today < had.end
+    given = calendar_nodes.Circumstances(taken, frozenset(had.nodes if had else ()), {}, started)
     nodes = calendar_nodes.choose(wanted, state.snapshot, given)
     if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):  # else no gang need be read
-        nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=_busy(state, wanted)))
+        busy = dict.fromkeys(state.scoring.topology.row.values(), 1) if restored and had else _busy(state, wanted)
+        nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=busy))
     if isinstance(nodes, Cause):
         return Entry(wanted, had, nodes)
     return Entry(wanted, Booking(wanted.start, wanted.end, wanted.tenant, nodes))
@@ -75,9 +90,12 @@ def _busy(state: machine_state.MachineState, wanted: AdvanceReservation) -> dict
     start, busy = wanted.start - state.calendar.epoch_s, dict[int, int]()
     for holding in state.held:
         if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
+            cost = 2 if protection(state, holding) in LASTING else 1
             for row in holding.placement.nodes:
-                busy[row] = max(busy.get(row, 0), 1 if holding.gang.preemptible else 2)
-    return busy
+                busy[row] = max(busy.get(row, 0), cost)
+    rows = state.scoring.topology.row
+    others = (node for node, row in rows.items() if row not in busy and state.foreign.gpus_on(node, in_use=True))
+    return busy | {rows[node]: 2 for node in others}
 
 
 def _ends_by(state: machine_state.MachineState, holding: holdings.Holding, time: float, now: float) -> bool:
@@ -116,14 +134,16 @@ def staying(state: machine_state.MachineState, reserved: Reservation, now: float
     """Yield the gangs that block a reservation, or will at its start, each with its `protection`."""
     for holding in intruders(state, reserved):
         why = protection(state, holding)
-        lasts = why in ("NotPreemptible", "DisruptionBudget") and not _ends_by(state, holding, reserved.needed_at, now)
+        lasts = why in LASTING and not _ends_by(state, holding, reserved.needed_at, now)
         if why and (lasts or reserved.needed_at <= now):
             yield holding.gang.name, why
 
 
-def used_by_others(state: machine_state.MachineState, nodes: Iterable[str]) -> list[str]:
-    """Return those of some nodes whose GPUs are used by pods that terminate, or are of no gang."""
-    return [node for node in nodes if state.foreign.gpus_on(node, in_use=True)]
+def in_use(state: machine_state.MachineState, nodes: Iterable[str]) -> list[str]:
+    """Return those of some nodes that have a gang, or whose GPUs are used by pods that terminate or are of no gang."""
+    rows = state.scoring.topology.row
+    there = (node for node in nodes if node in rows)
+    return [node for node in there if state.held.on_node(rows[node]) or state.foreign.gpus_on(node, in_use=True)]
 
 
 def enforce(state: machine_state.MachineState, now: float) -> bool:

@@ -4,7 +4,7 @@ from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs
 from scheduler.model.causes import Cause
-from scheduler.workloads import holds
+from scheduler.workloads import holds, operators
 from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
@@ -18,7 +18,8 @@ REMEMBERED = 10_000
 def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
     """Remember that a gang has reached its limit, unless it is a service or has no owner that would recreate it."""
     owner = gang.workload.owner
-    if owner.uid and owner.kind != "Pod" and not gang.bare and not ran.serves:
+    serves = ran.serves or operators.of(gang.workload.identity).serves  # a gang that was adopted in part does not say
+    if owner.uid and owner.kind != "Pod" and not gang.bare and not serves:
         ctx.exceeded[gang.key] = owner.uid, ctx.machine.limits(ran).limit_s
         if len(ctx.exceeded) > REMEMBERED:
             del ctx.exceeded[next(iter(ctx.exceeded))]

@@ -27,7 +27,7 @@ def read(tmp_path, **fields):
         ("2027-01-05t09:00:00.25+01:00", None),
         ("2027-1-5 3:00:00 -5", None),
         ("2027-01-05 08:00 UTC", None),
-        ("2027-01-05T13:30+0530", "Europe/Berlin"),
+        ("2027-01-05T13:30+0530", "Asia/Kolkata"),
         ("2027-01-05 09:00:00", "Europe/Berlin"),
         ("2027-01-05", "America/Los_Angeles"),
     ],

@@ -5,12 +5,13 @@ import time
 
 import pytest
 
+from scheduler.common import bad_input
 from scheduler.common.apiserver import timestamps
 from scheduler.documents.kinds import reservations
 from scheduler.model import names
 from scheduler.record import replays
 from tests.support import clocks, days, scenarios, towns
-from tests.support.towns import Gang
+from tests.support.towns import GPU, Gang
 
 RESERVATIONS = "reservations.muster.dev"
 
@@ -98,5 +99,45 @@ def test_a_tenant_keeps_its_nodes_and_a_conflict_is_refused(tmp_path, monkeypatc
         town.delete(RESERVATIONS, "ml")
         await asyncio.sleep(30)
         assert scenarios.running(town) == {"other"}
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_on_device_plugins_pods_of_others_are_avoided_and_never_evicted(tmp_path, monkeypatch):
+    async def play(town):
+        first, second, third = scenarios.nodes(town)
+        town.bind_foreign("theirs", first, 8)
+        town.submit(Gang("ours", "job", 1, 8, node=second, resource=GPU))
+        await asyncio.sleep(5)
+        await reserve(town, "ml", 60, tenant="ml", gpus=8)
+        assert status(town, "ml")["nodes"] == [third]
+        town.delete(RESERVATIONS, "ml")
+        await reserve(town, "all", 0, maintenance=True, domains=["cluster"])
+        await asyncio.sleep(150)
+        assert scenarios.running_pods(town) == {"theirs"}
+        assert condition(town, "all", "Ready")[:2] == ("False", "PodsRemain")
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3@device-plugin", time_limit="2m")
+
+
+def test_mistakes_that_would_evict_gangs_are_caught_on_apply(tmp_path, monkeypatch):
+    async def play(town):
+        first, second = scenarios.nodes(town)
+        town.create("tenants.muster.dev", {"metadata": {"name": "vision"}, "spec": {}})
+        town.submit(Gang("train", "job", 1, 8, node=first))
+        await asyncio.sleep(5)
+
+        def admit(in_s, **spec):
+            spec = {"start": timestamps.timestamp(time.time() + in_s), "duration": "4h"} | spec
+            return reservations.admit(town.home.scheduler.loop, "r", reservations.KIND.read_object("r", spec))
+
+        with pytest.raises(bad_input.BadInput, match=r"spec\.start: is in the past"):
+            admit(-3600, maintenance=True, domains=[first])
+        with pytest.raises(bad_input.BadInput, match="not that of the time zone Asia/Tokyo"):
+            admit(3600, maintenance=True, domains=[first], timeZone="Asia/Tokyo")
+        assert not admit(-3600, maintenance=True, domains=[second]) and not admit(-60, tenant="vision", gpus=16)
+        assert admit(60, tenant="visoin", gpus=8)[0].startswith("there is no Tenant visoin")
+        await reserve(town, "r", -3600, maintenance=True, domains=[second], duration="4h")
+        assert not admit(-3600, maintenance=True, domains=[first, second])  # an edit of one that has started
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -1,10 +1,16 @@
 """Time limits under a running scheduler."""
 
 import asyncio
+from pathlib import Path
+
+import yaml
 
 from scheduler.model import names
+from scheduler.service import extender_preemption
 from tests.support import scenarios
 from tests.support.towns import Gang
+
+EXAMPLE = Path(__file__).parents[3] / "deploy/scheduler/examples/time-limits.yaml"
 
 
 def annotate(town, job, key, value):
@@ -71,8 +77,12 @@ def test_a_higher_priority_waits_for_the_minimum_runtime_and_says_so(tmp_path, m
         await asyncio.sleep(100)
         assert scenarios.running(town) == {"low"}
         assert "gangs stay for their minimum runtime: default/job-low until" in scenarios.message(town, "job-high")
+        holders = extender_preemption.HoldersByPod(town.home.scheduler.loop)
+        assert town.pods("low")[0]["metadata"]["uid"] not in holders
         await asyncio.sleep(110)
         assert scenarios.running(town) == {"high"}
+        await asyncio.sleep(300)
+        assert town.pods("high")[0]["metadata"]["uid"] in holders
 
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute", min_runtime="5m")
 
@@ -88,3 +98,27 @@ def test_two_jobs_past_their_soft_limit_do_not_take_turns(tmp_path, monkeypatch)
         assert "past its soft time limit" in scenarios.last_event(town, "first", "GangEvicted")
 
     scenarios.run(tmp_path, monkeypatch, play, soft_time_limit="1m")
+
+
+def test_neither_do_standalone_pods_whose_replacements_have_other_names(tmp_path, monkeypatch):
+    async def play(town):
+        town.submit(Gang("first", "owned", 1, 8))
+        await asyncio.sleep(5)
+        town.submit(Gang("second", "owned", 1, 8))
+        await asyncio.sleep(300)
+        assert scenarios.running(town) == {"second"} and town.made == {"first": 2, "second": 1}
+
+    scenarios.run(tmp_path, monkeypatch, play, soft_time_limit="1m")
+
+
+def test_the_job_of_the_manual_has_its_limits(tmp_path, monkeypatch):
+    async def play(town):
+        job = yaml.safe_load(EXAMPLE.read_text())
+        town.create("jobs.batch", job)
+        town.gangs["sweep"] = Gang("sweep", "job", 1, 8)
+        town.control()
+        await asyncio.sleep(5)
+        [holding] = scenarios.machine(town).held
+        assert scenarios.machine(town).limits(holding.gang) == (0, 2 * 3600, 8 * 3600)
+
+    scenarios.run(tmp_path, monkeypatch, play)
