@@ -28,7 +28,15 @@ OUTCOMES = {
 
 NOTHING = "nothing"
 
-EVICTIONS = (*effects.CHOSEN, effects.Eviction.NODE_REMOVED, effects.Eviction.MEMBER_LOST, effects.Eviction.NOT_BOUND)
+EVICTIONS = (
+    *effects.CHOSEN,
+    effects.Eviction.TIME_LIMIT,
+    effects.Eviction.SOFT_LIMIT,
+    effects.Eviction.RESERVED,
+    effects.Eviction.NODE_REMOVED,
+    effects.Eviction.MEMBER_LOST,
+    effects.Eviction.NOT_BOUND,
+)
 """Reasons for whole gangs on a cluster. Pods on a failed node or device are evicted by Kubernetes, and Muster replaces them."""
 
 STAGES = ("free", "record", "claims", "release", "status", "rollback", "write")
