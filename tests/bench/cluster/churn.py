@@ -60,6 +60,10 @@ class Run:
 
     def served(self) -> tuple[float, str]:
         """Return the percentage of gangs that had started when they were ended: an idle scheduler leaks nothing."""
+        if not self.ended:
+            raise figure.Missing(
+                "no gang came and ended after the warm-up; run longer, or on a machine that is less busy"
+            )
         return 100 * self.started / self.ended, f"of {self.ended}; {self.nodes_replaced} nodes were replaced"
 
     def _median(self, role: str, start: float, end: float) -> float:
