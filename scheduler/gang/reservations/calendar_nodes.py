@@ -12,9 +12,6 @@ from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.snapshot import admissions, snapshots, topologies, trees
 
-SHORT = "NoIdleNodes"
-"""The cause of a reservation that lacks nodes after its start."""
-
 
 @dataclass(frozen=True, slots=True)
 class Circumstances:
@@ -81,7 +78,7 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
         return _names(fleet, min(choices)[-1])
     most = max(map(total, domains), default=0)
     if given.started:
-        return Cause.of(SHORT, wanted=wanted.gpus, available=most)
+        return Cause.of("NoIdleNodes", wanted=wanted.gpus, available=most)
     return Cause.of("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
 
 

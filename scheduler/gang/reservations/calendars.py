@@ -47,7 +47,7 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
 
 def use_idle_nodes(state: machine_state.MachineState) -> None:
     """Let reservations that lack nodes after their start have those that became idle, before any gang does."""
-    if any(each.refusal and each.refusal.reason == calendar_nodes.SHORT for each in state.calendar.entries.values()):
+    if any(each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values()):
         review(state)
 
 
