@@ -36,6 +36,7 @@ async def test_a_maintenance_window_empties_its_rack_under_load(team: teams.Team
     inside, outside = await team.planned("job-inside", 4), await team.planned("job-outside", 4)
     [rack] = await team.racks(inside)
     window, _ = sites.manifest("examples/reservations.yaml")
+    del window["spec"]["timeZone"]
     window["spec"] |= {"domains": [rack], "start": timestamps.timestamp(time.time() + 3600)}
     name = f"reservations.muster.dev/{window['metadata']['name']}"
 
