@@ -112,9 +112,9 @@ class Files:
         self, changed: Callable[[interfaces.Kind[Any]], None], leader: fenced_client.FencedClient | None
     ) -> None:
         """Call `changed` for each new version, until cancelled; a leader also keeps the ConfigMap up to date."""
-        written = await self._recorded(leader.api) if leader and self.by_kind else {}
+        written = await self._recorded(leader.api) if leader else {}
         failure = ""
-        while self.by_kind:
+        while self.by_kind or written:  # the record of a file that is no longer given has to go too
             wanted = self._record()
             if leader and wanted != written:
                 try:
@@ -135,7 +135,7 @@ class Files:
 
     async def _recorded(self, api: client.Client) -> dict[str, str]:
         try:
-            return dict((await api.get(self._path())).get("data") or {})
+            return dict((await errors.ignore_not_found(api.get(self._path())) or {}).get("data") or {})
         except errors.FAILED as error:
             log.warning("accepted documents not read", configmap=RECORD, problem=str(error))
             return {}

@@ -5,6 +5,8 @@ from typing import Annotated, Any, Literal
 
 import pydantic
 
+from scheduler.placement import expected_pods
+
 PodRule = Literal[
     "opportunity-cost",
     "fgd",
@@ -55,7 +57,7 @@ Those of the choice of GPU models are 0 here, since decision logs of earlier rel
 """
 
 
-EXPECTED = " Needs an expected workload, which only muster-sim has."
+EXPECTED = " Needs expectedPods."
 
 POD_TERMS = {
     "bandwidth": "GPUs of the pod, times the share by which their links on the node are slower than the cluster's best.",
@@ -66,8 +68,8 @@ POD_TERMS = {
     "left_cpu": "For a pod without GPUs, the free GPUs of the node, in eighths. More keeps it away from them.",
     "fragmentation": "Growth of the free GPUs that the average pod can't use." + EXPECTED,
     "stranded": "Growth of the free GPUs for which the node has too few CPUs left." + EXPECTED,
-    "pressure": "GPUs of the pod, times the demand that needs them: nodes of a multi-node NVLink fabric, and in muster-sim "
-    "also scarce GPU models. More leaves these to others.",
+    "pressure": "GPUs of the pod, times the demand that needs them: nodes of a multi-node NVLink fabric, and with "
+    "expectedPods also scarce GPU models. More leaves these to others.",
     "scarcity": "Opening a free node, the more the fewer are left for pods that need a whole one." + EXPECTED,
 }
 GANG_TERMS = {
@@ -143,11 +145,28 @@ class Metadata(_Frozen):
     name: Annotated[str, pydantic.Field(pattern=r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", max_length=63)]
 
 
+Expected = Annotated[
+    tuple[expected_pods.ExpectedPod, ...],
+    pydantic.Field(
+        alias="expectedPods",
+        max_length=expected_pods.MAX_KINDS,
+        description="The mix of pods for which capacity should stay usable; muster-sim policy expect takes it from a "
+        "trace. A policy without it has that of the cluster's policy.",
+    ),
+]
+
+
 class Spec(_Frozen):
     """Scoring of lone pods and of gangs."""
 
     pods: PodScoring = PodScoring()
     gangs: GangScoring = GangScoring()
+    expected: Expected = ()
+
+    @pydantic.model_serializer(mode="wrap")
+    def _as_before(self, dump: pydantic.SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Leave out an empty list: earlier releases refuse the field, and digests of policies would change."""
+        return {name: part for name, part in dump(self).items() if self.expected or not name.startswith("expected")}
 
 
 class ScoringPolicy(_Frozen):
@@ -180,6 +199,11 @@ class Assignment:
 def plain(chosen: ScoringPolicy) -> dict[str, Any]:
     """Return a policy as the values of its document."""
     return chosen.model_dump(mode="json", by_alias=True)
+
+
+def expecting(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
+    """Return a policy with other expected pods."""
+    return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"expected": pods})})
 
 
 def pod_weights(chosen: ScoringPolicy) -> dict[str, int]:

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.model import gangs, requests
-from scheduler.placement import placements, scoring_policies
+from scheduler.placement import expected_pods, placements, scoring_policies
 from scheduler.placement.pricing import targets
 from scheduler.placement.score import cost_rows, kubernetes, openings, opportunity, published, tables
 from scheduler.snapshot import demands, snapshots, topologies
@@ -63,6 +63,8 @@ class Scoring:
     ----------
     policy : ScoringPolicy
         That of the cluster; `for_gang` has the others.
+    target : TargetWorkload
+        For a policy that states no expected pods; empty in a live scheduler.
     compiled_with : ScoringPolicy or None
         What `policy` was before an assignment, and is again when that names none for the cluster.
     ancestors : mapping of tenant to tenants
@@ -96,7 +98,9 @@ class Scoring:
         if name is None:
             return self
         if name not in self._others:
-            self._others[name] = self._under(scoring_policies.ScoringPolicy.model_validate(named[name]))
+            own = scoring_policies.ScoringPolicy.model_validate(named[name])
+            expected = own.spec.expected or self.policy.spec.expected
+            self._others[name] = self._under(scoring_policies.expecting(own, expected))
         return self._others[name]
 
     def fresh(self) -> "Scoring":
@@ -115,11 +119,12 @@ class Scoring:
         return other
 
     def _under(self, chosen: scoring_policies.ScoringPolicy) -> "Scoring":
-        """Compile one other policy. Tables depend on it only in whether it has weights at all."""
+        """Compile one other policy. Tables depend on it only in its expected pods, and whether it has weights at all."""
         if chosen is self.policy:
             return Scoring(chosen, self.topology, self.target, self.tables, self.seed)
         weights = scoring_policies.pod_weights(chosen)
-        if any(weights.values()) != any(self.tables.weights.values()):
+        same_pods = chosen.spec.expected == self.policy.spec.expected
+        if not same_pods or any(weights.values()) != any(self.tables.weights.values()):
             return compile_scoring(chosen, self.topology, self.target, self.seed)
         return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
@@ -272,10 +277,11 @@ def compile_scoring(
     Parameters
     ----------
     expected : TargetWorkload, optional
-        What the fleet is expected to serve; without it the rules that read a target see an empty one.
+        What the fleet is expected to serve, unless the policy says so; without either, rules see an empty target.
     seed : int
         For the random baseline only.
     """
-    wanted = expected or targets.TargetWorkload(())
+    given = expected or targets.TargetWorkload(())
+    wanted = expected_pods.target(chosen.spec.expected, fleet) if chosen.spec.expected else given
     weights = scoring_policies.pod_weights(chosen)
-    return Scoring(chosen, fleet, wanted, tables.compile_tables(fleet, wanted, weights, seed), seed)
+    return Scoring(chosen, fleet, given, tables.compile_tables(fleet, wanted, weights, seed), seed)

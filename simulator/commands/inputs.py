@@ -182,7 +182,7 @@ OPTIONS = [
         "--target",
         default="trace",
         show_default=True,
-        help="Expected workload of the policy: trace, none, or a trace file.",
+        help="Expected pods of a policy that states none: trace, a trace file, or none as in a live scheduler.",
     ),
     *READING,
     click.option("--load", type=float, default=1.0, show_default=True, help="Let jobs arrive this much faster."),

@@ -1,6 +1,9 @@
-"""``muster-sim policy``: list, show, validate."""
+"""``muster-sim policy``: list, show, validate, expect."""
 
 from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
 
 import click
 
@@ -8,15 +11,18 @@ from scheduler.common import lazy_imports
 from simulator.commands import console
 
 with lazy_imports.deferred():
+    import yaml
+
     from scheduler import policies
-    from scheduler.placement import scoring_policies
+    from scheduler.placement import expected_pods, scoring_policies
     from scheduler.policies import proposals
     from simulator.report import sheet
+    from simulator.trace import traces
 
 
 @click.group()
 def command() -> None:
-    """List, show or validate scoring policies.
+    """List, show or validate scoring policies, or give them the pods of a trace.
 
     \b
     muster-sim policy list
@@ -69,6 +75,20 @@ def validate(name: str) -> None:
     """
     for made in proposals.load(name):
         click.echo(f"{name}: valid, policy {made.name}")
+
+
+@command.command()
+@click.argument("trace", type=click.Path(path_type=Path))
+@click.option("--policy", "name", default="muster", show_default=True, help="Built-in name, preset:NAME or file.")
+def expect(trace: Path, name: str) -> None:
+    """Print a policy for kubectl apply that expects the most frequent pods of TRACE.
+
+    \b
+    muster-sim policy expect jobs.csv --policy preset:packing > policy.yaml
+    """
+    pods = expected_pods.most_frequent(traces.read(trace).requests())
+    made = (replace(each, policy=scoring_policies.expecting(each.policy, pods)) for each in proposals.load(name))
+    click.echo(yaml.safe_dump_all(map(proposals.as_object, made), sort_keys=False, default_flow_style=None), nl=False)
 
 
 def _defaults(made: scoring_policies.ScoringPolicy) -> str:

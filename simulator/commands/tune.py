@@ -75,7 +75,7 @@ def command(
     \b
     muster-sim tune jobs.csv --fleet fleet.yaml --out tuned
     helm upgrade muster deploy/chart --namespace muster-system --reset-then-reuse-values -f tuned/values.yaml
-    kubectl apply -f tuned/policy.yaml  # or only the weights, without a restart
+    kubectl apply -f tuned/policy.yaml  # or only the policy, without a restart
     """
     measure = goals.measure(words)
     spec = plan_documents.PlanSpec(

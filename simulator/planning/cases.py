@@ -8,6 +8,7 @@ import numpy as np
 from scheduler.gang import queue_config
 from scheduler.model import fabrics
 from scheduler.placement import scoring_policies, scorings
+from scheduler.placement.pricing import targets
 from simulator import compiled, faults, outcomes, pieces, replay, scenario
 from simulator.collectives import runtimes
 from simulator.planning import demands, goals, machine_terms
@@ -37,6 +38,8 @@ class Case:
         So many times as many jobs.
     terms : Terms
         Speeds, prices and power of the machine models.
+    knows_mix : bool
+        Whether a policy without expected pods is given those of the trace; in a live scheduler it is not.
     """
 
     name: str
@@ -48,6 +51,7 @@ class Case:
     runtime: runtimes.RuntimeModel = runtimes.RecordedRuntimes()
     load: float = 1.0
     terms: machine_terms.Terms = machine_terms.Terms()
+    knows_mix: bool = True
 
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else weeks drawn anew."""
@@ -141,7 +145,7 @@ class Ready:
     def as_scenario(self) -> scenario.Scenario:
         """Return the case as a scenario, with the demand as recorded."""
         case = self.case
-        expected = scenario.target_of(case.trace)
+        expected = scenario.target_of(case.trace) if case.knows_mix else targets.TargetWorkload(())
         return scenario.Scenario(
             case.demand(0),
             case.fleet,

@@ -146,9 +146,9 @@ def of_replays(case: cases.Case) -> list[str]:
     if not case.trace.has_eligible_times:
         said.append("Every job could start when it was submitted: the trace names no dependencies or holds.")
     said += [*_lead_in(case.trace), *_insisting(case.trace), *_pod_sizes(case), _run_times(case)]
-    said.append(
-        "The cluster is empty at first, the policy knows the mix of pod sizes, and demand does not react to waits."
-    )
+    said.append("The cluster is empty at first, and demand does not react to waits.")
+    if case.knows_mix and not case.policy.spec.expected:
+        said.append("The policy knows the mix of pod sizes; muster-sim policy expect gives it to a live scheduler.")
     return said
 
 

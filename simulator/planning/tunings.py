@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.gang import deadlines, queue_config
-from scheduler.placement import scoring_policies
+from scheduler.placement import expected_pods, scoring_policies
 from simulator import compare, workers
 from simulator.planning import cases, demands, goals
 from simulator.report import figures, units
@@ -21,6 +21,8 @@ FACTORS = (0.5, 2.0)
 
 POD_WEIGHTS = ("bandwidth", "fragmentation", "pressure", "value")
 """Weights of lone pods that are tried; the others matter less."""
+
+NEED_EXPECTED_PODS = {("pods", "fragmentation"), ("gangs", "pressure")}
 
 LEAST_GAIN = 0.02
 """A smaller share of the waits is not worth a change."""
@@ -51,6 +53,8 @@ class Setting:
             words.append(f"patience {units.duration(self.patience_s)}" if self.patience_s else "no limit to overtaking")
         if own.least_bandwidth != other.least_bandwidth:
             words.append(f"least bandwidth {own.least_bandwidth} %")
+        if self.policy.spec.expected != base.policy.spec.expected:
+            words.append("expected pods of the trace")
         for kind, weights in _weights(self.policy).items():
             before = _weights(base.policy)[kind]
             words += [
@@ -132,7 +136,7 @@ Progress = Callable[[int, int], None]
 
 @dataclass(slots=True, eq=False)
 class Search:
-    """Looks for the best setting: the queue first, then the least bandwidth, then weights one by one and together.
+    """Looks for the best setting: the queue, the least bandwidth, expected pods, then weights one by one and together.
 
     Parameters
     ----------
@@ -150,6 +154,7 @@ class Search:
         """Return the best setting; `base` if nothing is better."""
         best = self._best([base, *queues(base)])
         best = self._best([best, *bandwidths(best)])
+        best = self._best([best, expecting(best, self.trying.weeks.trace)])
         plain = _compilable(best)
         singles = list(weights(plain, self.trying.case.trace))
         before = self._measured([plain, *singles])[0]
@@ -197,13 +202,19 @@ def bandwidths(base: Setting) -> Iterator[Setting]:
             yield replace(base, queue=replace(base.queue, least_bandwidth=percent))
 
 
+def expecting(base: Setting, trace: jobs.Trace) -> Setting:
+    """Return a setting whose policy expects the pods of a trace."""
+    policy = scoring_policies.expecting(_with(base, {}).policy, expected_pods.most_frequent(trace.requests()))
+    return replace(base, policy=policy)
+
+
 def weights(base: Setting, trace: jobs.Trace) -> Iterator[Setting]:
     """Yield policies of which one weight is halved or doubled, as far as the trace has pods for which it counts."""
     pods = figures.pods(trace)
     known = _weights(base.policy)
     names = [("pods", name) for name in POD_WEIGHTS if name in known["pods"] and (pods == 1).any()]
     names += [("gangs", name) for name in known["gangs"] if (pods > 1).any()]
-    for kind, name in names:
+    for kind, name in (each for each in names if base.policy.spec.expected or each not in NEED_EXPECTED_PODS):
         for factor in FACTORS:
             yield _with(base, {(kind, name): round(known[kind][name] * factor)})
 
@@ -283,8 +294,9 @@ def _signed(seconds: float) -> str:
 
 
 def as_live(case: cases.Case, patience_s: float, least_bandwidth: int) -> cases.Case:
-    """Return a case whose queue has the settings of the live scheduler."""
-    return replace(case, queue=replace(case.queue, patience_s=patience_s, least_bandwidth=least_bandwidth))
+    """Return a case whose queue has the settings of the live scheduler, and whose policy knows only what it states."""
+    queue = replace(case.queue, patience_s=patience_s, least_bandwidth=least_bandwidth)
+    return replace(case, queue=queue, knows_mix=False)
 
 
 def tuned(

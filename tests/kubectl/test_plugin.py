@@ -265,10 +265,10 @@ def test_the_next_copy_is_told_also_where_nothing_says_when_it_starts(starts: st
 async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: str, tmp_path: Path) -> None:
     await home.create(*(live.pod(f"small-{i}", claim="one") for i in range(2)))
     await home.bound("small-0", "small-1")
-    said = await plugin.call("whatif", "--policy", "preset:inference", "--server", server)
+    said = await plugin.call("whatif", "--policy", "least-allocated", "--server", server)
     assert said.code == 0, said.err
     assert said.out.startswith(
-        "Tried: preset-inference for the cluster.\nOf 2 gangs that run or wait, 1 would get other"
+        "Tried: least-allocated for the cluster.\nOf 2 gangs that run or wait, 1 would get other"
     )
     assert "stranded GPUs" in said.out and "default/pod-small-" in said.out
 

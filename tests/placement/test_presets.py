@@ -42,14 +42,13 @@ spec:
 
 
 def replayed(folder, preset):
-    """Return means over the starts: GB/s of jobs of several GPUs, wholly free nodes, most one-GPU pods on one node."""
-    start, speeds, states = machine_state.MachineState.start, [], []
+    """Return means over the starts: GB/s of jobs of several GPUs, wholly free nodes, GB/s of standalone pods."""
+    start, speeds, free, replicas = machine_state.MachineState.start, [], [], []
 
     def noted(machine, entry, placement, now):
         start(machine, entry, placement, now)
-        free = (machine.snapshot.free_mask == machine.snapshot.topology.all_gpus).sum()
-        replicas = [each.placement.nodes[0] for each in machine.held if each.gang.gpus == 1]
-        states.append((free, np.bincount(replicas, minlength=1).max()))
+        free.append((machine.snapshot.free_mask == machine.snapshot.topology.all_gpus).sum())
+        replicas.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1 == entry.gang.size))
         speeds.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1))
 
     with pytest.MonkeyPatch.context() as patch:
@@ -57,7 +56,7 @@ def replayed(folder, preset):
         options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
         code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", f"preset:{preset}")
     assert code == 0, err
-    return np.mean(speeds), *np.mean(states, axis=0)
+    return np.mean(speeds), np.mean(free), np.mean(replicas)
 
 
 @pytest.mark.slow
@@ -68,7 +67,8 @@ def test_each_preset_is_the_best_at_its_purpose(tmp_path):
     print({preset: np.round(each, 1).tolist() for preset, each in figures.items()})
     assert max(figures, key=lambda preset: figures[preset][0]) == "training"
     assert max(figures, key=lambda preset: figures[preset][1]) == "packing"
-    assert min(figures, key=lambda preset: figures[preset][2]) == "inference"
+    assert figures["inference"][2] > figures["default"][2] > figures["packing"][2]
+    assert all(each[1] > 0.9 * figures["default"][1] for each in figures.values()), "none uses up the free nodes"
 
 
 def read(spec):
@@ -88,7 +88,25 @@ def test_a_preset_gives_what_is_left_out():
     )
     assert weights(read({"preset": "training", "pods": {"rule": "random"}}).policy) == ({}, gangs)
     with pytest.raises(policies.PolicyError, match="rule least-allocated has no weight left"):
-        read({"preset": "inference", "pods": {"weights": {"left": 1}}})
+        read({"preset": "inference", "pods": {"rule": "least-allocated", "weights": {"left": 1}}})
+
+
+@pytest.mark.parametrize(
+    ("pod", "said"),
+    [
+        ({"gpus": 40}, r"spec.expectedPods\[0\].gpus"),
+        ({"gpus": 2, "gpuMilli": 500}, "a share is of one GPU"),
+        ({"gpus": 0, "mig": "1g.10gb"}, "set gpus"),
+        ({"gpus": 1, "cpu": 4}, "cpu: unknown field"),
+    ],
+)
+def test_a_wrong_expected_pod_is_refused(pod, said):
+    with pytest.raises(policies.PolicyError, match=said):
+        read({"expectedPods": [{"count": 1, **pod}]})
+
+
+def test_a_policy_without_expected_pods_is_written_as_the_releases_read_it():
+    assert scoring_policies.plain(policies.load("muster"))["spec"].keys() == {"pods", "gangs"}
 
 
 @pytest.mark.parametrize("part", ["pods", "gangs"])

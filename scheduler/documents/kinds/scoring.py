@@ -20,6 +20,13 @@ def check(_name: str, value: scoring_documents.Scoped, others: Mapping[str, scor
     scoring_documents.check_scope(value, others.values(), interfaces.DocumentError)
 
 
+def admit(_loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
+    """Warn of a policy that is nobody's default: the same document is the cluster's for ``--policy``."""
+    if value.cluster or value.tenants:
+        return []
+    return [f"{name} is only for workloads that name it; for the whole cluster set spec.appliesTo.cluster: true"]
+
+
 KIND: interfaces.Kind[scoring_documents.Scoped] = interfaces.Kind(
     "ScoringPolicy",
     scoring_documents.checked,
@@ -38,4 +45,5 @@ KIND: interfaces.Kind[scoring_documents.Scoped] = interfaces.Kind(
     option="policy",
     is_file=policies.is_path,
     check=check,
+    admit=admit,
 )

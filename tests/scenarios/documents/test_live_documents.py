@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from scheduler.common import bad_input
+from scheduler.common.apiserver import paths
 from scheduler.documents import files
 from scheduler.installation import document_findings
 from scheduler.record import replays
@@ -153,6 +154,18 @@ def test_a_file_is_followed_and_its_last_good_version_outlasts_a_restart(tmp_pat
     scenarios.run(tmp_path, monkeypatch, play)
 
 
+def test_a_refused_file_that_is_no_longer_given_is_no_longer_reported(tmp_path, monkeypatch):
+    async def play(town):
+        path = paths.of("v1", "configmaps", config.Config().namespace, files.RECORD)
+        await town.home.api.patch(path, {"data": {"policy": "{}", f"policy{files.PROBLEM}": "a typo"}})
+        assert await doctor(town) == [("fail", "a typo")]
+        await town.restart()
+        await asyncio.sleep(2)
+        assert await doctor(town) == []
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
 async def test_a_file_that_was_never_right_stops_the_start(tmp_path: Path):
     (tmp_path / "quotas.yaml").write_text("kind: Quotas\n")
     mounted = files.Files.of(dict(config.Config(quotas=str(tmp_path / "quotas.yaml"))))
@@ -167,7 +180,7 @@ def review(present, name, spec):
     request = {"uid": "1", "kind": kind, "operation": "CREATE", "object": item}
     body = json.dumps({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request})
     answer = json.loads(document_review.decided(present, body.encode()))["response"]
-    return "" if answer["allowed"] else answer["status"]["message"]
+    return "".join(answer.get("warnings", ())) if answer["allowed"] else answer["status"]["message"]
 
 
 def test_the_webhook_refuses_what_the_loop_would(tmp_path, monkeypatch):
@@ -175,7 +188,7 @@ def test_the_webhook_refuses_what_the_loop_would(tmp_path, monkeypatch):
         await apply(town, "theirs", {"appliesTo": {"tenants": ["ml"]}})
         present = town.home.scheduler.loop, town.home.scheduler.loop.documents
         assert review(present, "theirs", {"appliesTo": {"tenants": ["ml", "web"]}}) == ""
-        assert review(present, "empty", None) == ""
+        assert review(present, "empty", None).startswith("empty is only for workloads that name it")
         for number, spec in enumerate((TYPO, {"pod": {}}, {"appliesTo": {"tenants": ["ml"]}})):
             said = review(present, f"p{number}", spec)
             await apply(town, f"p{number}", spec)

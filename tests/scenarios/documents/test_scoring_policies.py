@@ -11,6 +11,7 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.http import problems
 from scheduler.model import names
+from scheduler.policies import presets
 from scheduler.record import journals, replays
 from scheduler.service import explanation
 from scheduler.web import explain_routes
@@ -19,6 +20,7 @@ from tests.simulator import command_line
 from tests.support import live, scenarios, towns
 
 THREE = "hgx-h100=3"
+EXPECTING = {"expectedPods": [{"count": 1, "gpus": 1, "cpuMilli": 16_000}]}
 
 
 def document(name, spec):
@@ -73,6 +75,63 @@ def test_the_example_applies_to_the_tenants_below_the_one_that_it_lists(tmp_path
         assert (await pair(town, "b"))["policy"] == "fast-links"
 
     scenarios.run(tmp_path, monkeypatch, play)
+
+
+async def alone(town, name, gpus, cpus):
+    """Start a standalone pod, and return its node."""
+    pod = live.pod(name, claim=f"gpus-{gpus}")
+    pod["spec"]["containers"][0].setdefault("resources", {})["requests"] = {"cpu": str(cpus)}
+    town.create("pods", pod)
+    await asyncio.sleep(4)
+    return scenarios.node_of(town, name)
+
+
+@pytest.mark.parametrize(
+    ("spec", "together"),
+    [({}, True), (EXPECTING, False), (EXPECTING | {"pods": {"weights": {"stranded": 0, "fragmentation": 0}}}, True)],
+)
+def test_expected_pods_let_weights_keep_the_cpus_of_free_gpus(tmp_path, monkeypatch, spec, together):
+    async def play(town):
+        await apply(town, "all", spec | {"appliesTo": {"cluster": True}})
+        await apply(town, "ours", {"pods": spec.get("pods", {}), "appliesTo": {"tenants": ["default"]}})
+        town.patch("nodes", scenarios.nodes(town)[0], {"metadata": {"labels": {"muster.dev/rack": "r0"}}})
+        first, second = [await alone(town, name, 1, 90) for name in "ab"]
+        assert first and second and (first == second) is together
+
+        town.delete(POLICIES, "all")
+        await asyncio.sleep(2)
+        assert not scenarios.machine(town).scoring.tables.whole.total
+        assert await alone(town, "c", 1, 10) and replays.replay(tmp_path / "log").difference is None
+
+    scenarios.run(tmp_path, monkeypatch, play, THREE, audit_folder=str(tmp_path / "log"))
+
+
+@pytest.mark.parametrize("driver", ["", "@device-plugin"])
+def test_standalone_pods_take_trays_last_under_every_preset(tmp_path, monkeypatch, driver):
+    async def play(town):
+        for preset in presets.SPECS:
+            await apply(town, "all", {"preset": preset, "appliesTo": {"cluster": True}})
+            town.submit(towns.Gang(preset, "bare", 1, 2, resource=towns.GPU if driver else ""))
+            await asyncio.sleep(4)
+            [node] = scenarios.nodes_of(town, preset)
+            fleet = scenarios.machine(town).scoring.topology
+            assert fleet.gpus[fleet.row[node]] == 8, preset
+
+    scenarios.run(tmp_path, monkeypatch, play, f"gb200-nvl72=2,hgx-h100=1{driver}")
+
+
+def test_pods_leave_the_gpu_model_that_expected_pods_need(tmp_path, monkeypatch):
+    async def play(town):
+        for model in ("H100-SXM5-80GB", "A100-SXM4-80GB"):
+            expected = [{"count": 1, "gpus": 1, "gpuModels": [model]}]
+            await apply(town, "all", {"expectedPods": expected, "appliesTo": {"cluster": True}})
+            town.submit(towns.Gang(model.lower(), "bare", 1, 1, resource=towns.GPU))
+            await asyncio.sleep(4)
+            [node] = scenarios.nodes_of(town, model.lower())
+            fleet = scenarios.machine(town).scoring.topology
+            assert model not in fleet.nodes[fleet.row[node]].gpus[0].model.name
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1,dgx-a100=1@device-plugin")
 
 
 async def ask(town, path, *items, **more):

@@ -63,6 +63,39 @@ def test_jobs_that_declared_nothing_are_not_served_by_their_true_run_times(tmp_p
     assert none["assumptions"][0].startswith("0 of 36 jobs declared a run time")
 
 
+def short_of_cpus() -> str:
+    """Two pods with many CPUs on one node leave its other GPUs without any, and the later pods wait."""
+    day = [(0, 10, 1, 100_000)] * 2 + [(1, 1, 1, 16_000)] * 14
+    rows = [
+        f"d{days}j{number},{days * DAY + hour * HOUR + number},{hours * HOUR},{gpus},{cpus}"
+        for days in range(5)
+        for number, (hour, hours, gpus, cpus) in enumerate(day)
+    ]
+    return "\n".join(["name,submit_s,duration_s,gpus,cpu_milli", *rows])
+
+
+def test_a_policy_with_the_pods_of_a_trace_decides_as_the_simulator_that_knows_them(tmp_path: Path) -> None:
+    def replayed(policy: object, target: str) -> Any:
+        options = ("--fleet", tmp_path / "fleet.yaml", "--policy", policy, "--target", target, "--json")
+        return json.loads(command_line.call("replay", tmp_path / "jobs.csv", *options)[1])["measures"]
+
+    (tmp_path / "jobs.csv").write_text(short_of_cpus())
+    (tmp_path / "fleet.yaml").write_text(FLEET)
+    code, out, err = command_line.call("policy", "expect", tmp_path / "jobs.csv")
+    assert code == 0 and "cluster: true" in out, err
+    (tmp_path / "policy.yaml").write_text(out)
+    assert replayed(tmp_path / "policy.yaml", "none") == replayed("muster", "trace") != replayed("muster", "none")
+
+
+def test_a_gain_from_knowing_the_pods_is_written_into_the_policy(tmp_path: Path) -> None:
+    made = tuned(tmp_path, short_of_cpus(), "--out", tmp_path / "tuned")
+    assert made["worth_changing"] and "expected pods" in made["changes"], made["answer"]
+    assert {pod.cpu_milli for pod in policies.load(str(tmp_path / "tuned/policy.yaml")).spec.expected} == {
+        100_000,
+        16_000,
+    }
+
+
 def test_nothing_is_changed_where_nobody_waits(tmp_path: Path) -> None:
     made = tuned(tmp_path, jobs(5, [(0, 1, 8), (5, 1, 8)]), "--out", tmp_path / "tuned")
     assert not made["worth_changing"]

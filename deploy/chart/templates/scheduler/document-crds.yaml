@@ -284,10 +284,10 @@ spec:
                 - packing
                 description: 'Gives all that pods and gangs leave out. default: the built-in policy muster, a balance
                   of bandwidth and free capacity. training: the fastest links and the fewest racks, even if that
-                  breaks up free nodes. inference: standalone pods on the emptiest nodes, so that a failed node
-                  takes few replicas with it. packing: nodes in use first, even on slower links, so that whole nodes
-                  stay free. Without a preset it is as with default, but the weights pressure and mixed of gangs
-                  are 0.'
+                  breaks up free nodes. inference: the fastest links inside a node for each replica, and among those
+                  the nodes in use. packing: nodes in use first, even on slower links, so that whole nodes stay
+                  free. Without a preset it is as with default, but the weights pressure and mixed of gangs are
+                  0.'
               pods:
                 description: How the node of a standalone pod is chosen.
                 type: object
@@ -349,27 +349,27 @@ spec:
                         minimum: 0
                         maximum: 1000000
                       fragmentation:
-                        description: 'Growth of the free GPUs that the average pod can''t use. Needs an expected
-                          workload, which only muster-sim has. Default: 300.'
+                        description: 'Growth of the free GPUs that the average pod can''t use. Needs expectedPods.
+                          Default: 300.'
                         type: integer
                         minimum: 0
                         maximum: 1000000
                       stranded:
-                        description: 'Growth of the free GPUs for which the node has too few CPUs left. Needs an
-                          expected workload, which only muster-sim has. Default: 4000.'
+                        description: 'Growth of the free GPUs for which the node has too few CPUs left. Needs expectedPods.
+                          Default: 4000.'
                         type: integer
                         minimum: 0
                         maximum: 1000000
                       pressure:
                         description: 'GPUs of the pod, times the demand that needs them: nodes of a multi-node NVLink
-                          fabric, and in muster-sim also scarce GPU models. More leaves these to others. Default:
+                          fabric, and with expectedPods also scarce GPU models. More leaves these to others. Default:
                           500.'
                         type: integer
                         minimum: 0
                         maximum: 1000000
                       scarcity:
                         description: 'Opening a free node, the more the fewer are left for pods that need a whole
-                          one. Needs an expected workload, which only muster-sim has. Default: 500.'
+                          one. Needs expectedPods. Default: 500.'
                         type: integer
                         minimum: 0
                         maximum: 1000000
@@ -431,13 +431,55 @@ spec:
                         minimum: 0
                         maximum: 1000000
                       pressure:
-                        description: 'GPUs of the gang, times the demand that needs their model. Needs an expected
-                          workload, which only muster-sim has. Default: 0.'
+                        description: 'GPUs of the gang, times the demand that needs their model. Needs expectedPods.
+                          Default: 0.'
                         type: integer
                         minimum: 0
                         maximum: 1000000
                     x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-preserve-unknown-fields: true
+              expectedPods:
+                description: The mix of pods for which capacity should stay usable; muster-sim policy expect takes
+                  it from a trace. A policy without it has that of the cluster's policy.
+                type: array
+                maxItems: 64
+                items:
+                  description: One kind of pod.
+                  type: object
+                  required:
+                  - count
+                  - gpus
+                  properties:
+                    count:
+                      description: How many such pods come. Only the ratios matter.
+                      type: integer
+                      minimum: 1
+                      maximum: 1000000000
+                    gpus:
+                      description: GPUs of the pod, or MIG partitions.
+                      type: integer
+                      minimum: 0
+                      maximum: 16
+                    gpuMilli:
+                      description: For a share of one GPU, in thousandths.
+                      type: integer
+                      minimum: 1
+                      maximum: 1000
+                    mig:
+                      description: The MIG profile, such as 1g.10gb.
+                      type: string
+                      maxLength: 253
+                    cpuMilli:
+                      description: CPUs of the pod, in thousandths.
+                      type: integer
+                      minimum: 0
+                      maximum: 10000000
+                    gpuModels:
+                      description: The pod runs only on these GPU models, named in full, such as H100-SXM5-80GB.
+                      type: array
+                      items:
+                        type: string
+                  x-kubernetes-preserve-unknown-fields: true
             x-kubernetes-preserve-unknown-fields: true
           status:
             type: object

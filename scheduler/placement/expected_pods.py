@@ -1,0 +1,68 @@
+"""The expected workload as a ``ScoringPolicy`` states it, which is the only way for a live scheduler to have one."""
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Annotated
+
+import pydantic
+from pydantic import alias_generators
+
+from scheduler.model import devices, nodes, requests
+from scheduler.placement.pricing import targets
+from scheduler.snapshot import topologies
+
+MAX_KINDS = 64
+"""Of one policy. Prices are derived from them in the control loop, which takes up to a second for so many shares."""
+
+Integer = Annotated[int, pydantic.Field(strict=True)]
+
+
+class ExpectedPod(pydantic.BaseModel):
+    """One kind of pod."""
+
+    model_config = pydantic.ConfigDict(
+        frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True
+    )
+
+    count: Integer = pydantic.Field(ge=1, le=10**9, description="How many such pods come. Only the ratios matter.")
+    gpus: Integer = pydantic.Field(ge=0, le=nodes.MAX_GPUS, description="GPUs of the pod, or MIG partitions.")
+    gpu_milli: Integer = pydantic.Field(
+        devices.WHOLE_GPU_MILLI, ge=1, le=devices.WHOLE_GPU_MILLI, description="For a share of one GPU, in thousandths."
+    )
+    mig: str = pydantic.Field("", max_length=253, description="The MIG profile, such as 1g.10gb.")
+    cpu_milli: Integer = pydantic.Field(0, ge=0, le=10**7, description="CPUs of the pod, in thousandths.")
+    gpu_models: tuple[str, ...] = pydantic.Field(
+        (), description="The pod runs only on these GPU models, named in full, such as H100-SXM5-80GB."
+    )
+
+    @pydantic.model_validator(mode="after")
+    def _consistent(self) -> "ExpectedPod":
+        if self.gpu_milli < devices.WHOLE_GPU_MILLI and (self.gpus != 1 or self.mig):
+            raise ValueError("a share is of one GPU; set gpus to 1 and remove mig, or remove gpuMilli")
+        if self.mig and not self.gpus:
+            raise ValueError("there is no partition of this profile; set gpus to their number")
+        return self
+
+    def request(self, present: Iterable[str]) -> requests.PodRequest:
+        """Return what the pod asks for; among the GPU models present, those of a device plugin have a prefix."""
+        same = (name for name in present if name.rpartition(":")[2] in self.gpu_models)
+        models = tuple(sorted({*self.gpu_models, *same}))
+        return requests.PodRequest(self.cpu_milli, 0, self.gpus, self.gpu_milli, self.mig, gpu_models=models)
+
+
+def target(pods: Iterable[ExpectedPod], fleet: topologies.Topology) -> targets.TargetWorkload:
+    """Return the workload that scoring reads."""
+    present = {gpu.model.name for shape in fleet.shapes for gpu in shape.machine.gpus}
+    return targets.from_requests((each.request(present), each.count) for each in pods)
+
+
+def most_frequent(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
+    """Return the most frequent kinds of some counted pods, leaving out those that a policy can't state."""
+    counts: Counter[ExpectedPod] = Counter()
+    for pod, count in pods:
+        fields = {name: getattr(pod, name) for name in ExpectedPod.model_fields if name != "count"}
+        try:
+            counts[ExpectedPod(count=1, **fields)] += count
+        except pydantic.ValidationError:
+            continue
+    return tuple(pod.model_copy(update={"count": count}) for pod, count in counts.most_common(MAX_KINDS))
