@@ -674,11 +674,11 @@ class World:
     def may_name(self, namespace: str, tenant: str) -> bool:
         """Return whether the pods of a namespace may name a tenant.
 
-        With Tenant objects no pod may invent one: that would escape the limits of its own, and have a share of its own.
+        One whose own tenant has an object may invent none: that would escape its limits, and have a share of its own.
         """
         allowed = self.tenant_namespaces.get(tenant)
         if allowed is None:
-            return not self.tenant_namespaces or tenant in self.with_quota
+            return tenant in self.with_quota or self.tenant(namespace) not in self.tenant_namespaces
         return namespace in allowed or "*" in allowed
 
 

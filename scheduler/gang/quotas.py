@@ -117,8 +117,7 @@ class Ledger:
         held = self.on_models.get(gang.name, ())
         if self.tree.fair and gang.name not in self.on_models:
             weights = self.tree[gang.tenant].gpu_weights
-            usable = (self.tree.models.usable(role.request) for role in gang.roles)
-            models = self.models(gang) if self.tree.by_model else frozenset[str]().union(*usable)
+            models = self.models(gang) if self.tree.by_model else self.usable(gang)
             dearest = max(sorted(models), key=weights.__getitem__, default=None)
             held = ((dearest, 1),) if dearest else ()
         self._count(gang, sign, held)
@@ -138,6 +137,10 @@ class Ledger:
             self.use.add(gang.tenant, model, sign * milli)
 
     # Who may start, and on which models.
+
+    def usable(self, gang: gangs.Gang) -> frozenset[str]:
+        """Return the models that any pod of a gang can get, whatever its quota."""
+        return frozenset[str]().union(*(self.tree.models.usable(role.request) for role in gang.roles))
 
     def _by_role(self, gang: gangs.Gang) -> list[dict[str, int]]:
         """Return for each role with GPUs the models that it may get, each with what all roles need that may get it."""
@@ -207,14 +210,15 @@ class Ledger:
 
     def _only(self, gang: gangs.Gang, models: set[str]) -> gangs.Gang:
         every = all(self.tree.models.usable(role.request) <= models for role in gang.roles)
-        return gang if every else cluster_models.restricted(gang, models)
+        return gang if every else cluster_models.restricted(gang, self.tree.models.in_fleet(models))
 
     def beyond_guarantee(self, gang: gangs.Gang, need: int | None = None) -> int:
         """Return the GPU milli by which a gang would take the guaranteed ones of its tenant above the nominal quota.
 
         No eviction helps then, since these gangs do not leave. `need` is what it asks for, by default its minimum.
+        The Tenant objects of others do not limit a tenant that has none.
         """
-        if not (gang.guaranteed and self.quotas):
+        if not (gang.guaranteed and self.quotas) or (self.tree.fair and gang.tenant not in self.quotas):
             return 0
         need = self.least(gang) if need is None else need
         after = self.guaranteed.get(gang.tenant, 0) + need

@@ -34,6 +34,9 @@ from scheduler.model import causes, gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
 
+PREEMPTORS = 8
+"""Gangs that preempt in one pass over a tree of tenants. A changed tree can entitle hundreds at once: the others follow."""
+
 
 @dataclass(slots=True, eq=False)
 class Service:
@@ -47,6 +50,8 @@ class Service:
         Searches for moves so far.
     search_again_at : float
         When moves are to be looked for again, infinite for never.
+    preemptors : int
+        Gangs that have started by preemption so far.
     left_quota_to : set of str
         Gangs for which others did not start that their tenants' quotas allow.
     """
@@ -57,6 +62,7 @@ class Service:
     moves_sought: int = 0
     search_again_at: float = math.inf
     left_quota_to: set[str] = field(default_factory=set)
+    preemptors: int = field(default=0, kw_only=True)
     _decisions: int = -1
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
 
@@ -329,8 +335,12 @@ class Service:
             return False
         if state.ledger.tree.fair and self._is_hopeless(entry):
             return False
+        if state.ledger.tree.fair and self.preemptors >= PREEMPTORS:
+            self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)
+            return False
         search = victims.Preemptor(state, entry, self.now, self._try)
         if (started := search.preempt()) is not None:
+            self.preemptors += started
             return started
         if any(each.gang.protected_pods and each.since >= self.now for each in state.held):
             self.search_again_at = min(self.search_again_at, self.now + capacity_search.SETTLED_S)

@@ -32,7 +32,8 @@ REMEDIES: tuple[waits.Finder, ...] = (
 
 
 def _remedies(wait: waits.Wait) -> tuple[Cause, ...]:
-    return tuple(quota_advice.unknown_tenant(wait)) or find(wait, REMEDIES)  # without any quota nothing else helps
+    unknown = tuple(quota_advice.unknown_tenant(wait))  # without any quota nothing else helps
+    return *(unknown or find(wait, REMEDIES)), *quota_advice.ignored_label(wait)
 
 
 WAITING: tuple[waits.Finder, ...] = (

@@ -1,4 +1,4 @@
-"""Finds a gang whose tenant has no quota at all, or more than its fair share."""
+"""Finds a gang whose tenant has no quota at all, has more than its fair share, or is not the one of its label."""
 
 from collections.abc import Iterator
 
@@ -29,17 +29,29 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 @waits.when(OUTRANKED)
+def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield the tenant that the pods of a gang name, if their namespace may not."""
+    namespace = wait.workload.identity.namespace
+    labels = {member.pod.labels.get(names.TENANT) or gang.tenant for member in wait.workload.members}
+    for label in sorted(labels - {gang.tenant, wait.known.tenant(namespace)})[:1]:
+        if not wait.known.may_name(namespace, label):
+            yield Cause.of("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)
+
+
+@waits.when(OUTRANKED)
 def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the tenant of a borrower if gangs of other tenants wait that go first by their shares."""
+    """Yield the tenant of a borrower if gangs of other tenants wait for the same models, and go first by their shares."""
     machine, ledger = wait.machine, wait.machine.ledger
     if not ledger.tree.fair or gang.name not in machine.queue.waiting or ledger.entitled(gang):
         return
     if not ledger.allows(gang) and ledger.scope(gang).node == gang.tenant:
         return
     heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
+    models = ledger.usable(gang)
     for other in heads:
-        if ledger.goes_before(other, gang, machine.now) and (
-            ledger.allows(other) or ledger.scope(other).node != other.tenant
-        ):
+        ahead = ledger.goes_before(other, gang, machine.now) and not (
+            models and models.isdisjoint(ledger.usable(other))
+        )
+        if ahead and (ledger.allows(other) or ledger.scope(other).node != other.tenant):
             yield Cause.of("OverFairShare", tenant=ledger.tree.sides(gang.tenant, other.tenant)[0][-1])
             return

@@ -12,6 +12,12 @@ NAMED = 8
 """GPU models that a message names."""
 
 
+FIRST_TENANT = (
+    "with the first Tenant, a higher priority no longer preempts gangs of other tenants, also of those without an "
+    "object: give a nominal quota to each tenant whose gangs must not wait"
+)
+
+
 def _gpus(model: str) -> str:
     return f"{model} GPUs" if model else "GPUs"
 
@@ -32,6 +38,10 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     OverFairShare=lambda tenant: (
         f"{_who(tenant)} has borrowed more for its weight than other tenants that wait, so their gangs go first; "
         "see kubectl get tenants"
+    ),
+    TenantLabelIgnored=lambda label, namespace, tenant: (
+        f"the gang counts for tenant {tenant}, because no Tenant {label} lists the namespace {namespace}: add it to "
+        f"spec.namespaces there, or remove the label {names.TENANT}"
     ),
     UnknownParent="the parent {parent} of tenant {tenant} is no Tenant object: create it, or change spec.parent",
     ParentCycle=lambda names: f"the parents form a cycle, {' -> '.join(names)}: change one spec.parent",

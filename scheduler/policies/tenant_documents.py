@@ -34,8 +34,8 @@ class Quota(pydantic.BaseModel):
         description="As in the node label nvidia.com/gpu.product or the metric muster_gpus. Omitted, all models count "
         "together. A tenant whose quotas all name a model can use no other.",
     )
-    nominal: Amount = pydantic.Field(
-        0, description="What the tenant is guaranteed. A parent's includes its children's."
+    nominal: Amount | None = pydantic.Field(
+        None, description="What the tenant is guaranteed. A parent's includes its children's."
     )
     borrowing_limit: Amount | None = pydantic.Field(
         None, description="What it may use beyond that while it is idle elsewhere. Omitted, there is no limit."
@@ -109,7 +109,7 @@ def checked(source: document.Document) -> specs.Tenant:
         raise source.fault(("metadata", "name"), "pods could not name this tenant in a label", name, remedy)
     if spec.parent == name:
         raise source.fault(("spec", "parent"), "a tenant can't be its own parent", name, "name another, or none")
-    models = [cluster_models.folded(quota.gpu_model) for quota in spec.quotas]
+    models = [cluster_models.canonical(quota.gpu_model) for quota in spec.quotas]
     for row, model in enumerate(models):
         if model in models[:row]:
             problem = f"two quotas for {spec.quotas[row].gpu_model or 'all models together'}"
@@ -138,7 +138,9 @@ def _duration_s(source: document.Document, field: str, text: str | None) -> floa
 
 
 def _quota(source: document.Document, row: int, quota: Quota) -> specs.GpuQuota:
-    def amount(field: str, value: int | str) -> specs.Amount:
+    def amount(field: str, value: int | str | None) -> specs.Amount | None:
+        if value is None:
+            return None
         text = str(value)
         if (percent := PERCENT.fullmatch(text)) and float(percent[1]) <= 100:
             return specs.Amount(float(percent[1]), percent=True)
@@ -150,6 +152,6 @@ def _quota(source: document.Document, row: int, quota: Quota) -> specs.GpuQuota:
     return specs.GpuQuota(
         quota.gpu_model,
         amount("nominal", quota.nominal),
-        None if quota.borrowing_limit is None else amount("borrowingLimit", quota.borrowing_limit),
-        None if quota.lending_limit is None else amount("lendingLimit", quota.lending_limit),
+        amount("borrowingLimit", quota.borrowing_limit),
+        amount("lendingLimit", quota.lending_limit),
     )

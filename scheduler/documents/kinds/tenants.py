@@ -64,7 +64,8 @@ def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
     machine = loop.machine
     tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
     tree = tenant_trees.resolve(machine.config.quotas, tenants, cluster_models.of(machine.scoring.topology))
-    return [
+    first = [tenant_messages.FIRST_TENANT] if machine.config.preempt and not machine.ledger.quotas else []
+    return first + [
         tenant_messages.describe([problem])
         for problem in tree.problems.get(name, ())
         if problem.reason != "UnknownParent"

@@ -99,7 +99,7 @@ def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: l
     product = cluster_models.of(fleet).named(wanted.gpu_model) if wanted.gpu_model else None
     by_shape = [
         sum(
-            gpu.model.name == product or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
+            cluster_models.product(gpu.model.name) == product or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
             for gpu in shape.machine.gpus
         )
         for shape in fleet.shapes

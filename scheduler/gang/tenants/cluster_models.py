@@ -1,13 +1,17 @@
-"""The GPU models of a cluster: how many GPUs each has, which of them a gang may use, and which it holds."""
+"""The GPU models of a cluster: how many GPUs each has, which of them a gang may use, and which it holds.
 
+A model is one product, whether claims or a device plugin give it out; the fleet has a name for each of these ways.
+"""
+
+import functools
 from collections import Counter
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model import gangs, node_admission, requests
-from scheduler.model.machine_models import gpu_models
+from scheduler.model import gangs, node_admission, plugin_resources, requests
+from scheduler.model.machine_models import gpu_models, gpu_products
 from scheduler.snapshot import admissions, snapshots, topologies
 
 Held = tuple[tuple[str, int], ...]
@@ -38,12 +42,19 @@ class ClusterModels:
     fleet: topologies.Topology | None = None
     gpus: dict[str, int] = field(default_factory=dict)
     weights: dict[str, float] = field(default_factory=dict)
-    _spellings: dict[str, str] = field(default_factory=dict)
+    _in_fleet: frozenset[str] = frozenset()
     _usable: dict[tuple[tuple[str, ...], node_admission.Admission], frozenset[str]] = field(default_factory=dict)
 
     def named(self, name: str) -> str | None:
         """Return the model that a name or a product label stands for, None if the cluster has no such GPU."""
-        return self._spellings.get(folded(name))
+        for spelled in (folded, canonical):
+            if found := next((model for model in self.gpus if spelled(model) == spelled(name)), None):
+                return found
+        return None
+
+    def in_fleet(self, models: Collection[str]) -> set[str]:
+        """Return the names that the fleet and requests have for some models."""
+        return {name for name in self._in_fleet if product(name) in models}
 
     def usable(self, pod: requests.PodRequest) -> frozenset[str]:
         """Return the models that a pod can get, by its claims, selectors and tolerations."""
@@ -57,21 +68,40 @@ class ClusterModels:
             there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
             if len(self._usable) >= REMEMBERED:
                 self._usable.clear()
-            found = self._usable[key] = there.intersection(pod.gpu_models or there)
+            found = self._usable[key] = frozenset(map(product, there.intersection(pod.gpu_models or there)))
         return found or frozenset()
 
 
 def of(fleet: topologies.Topology) -> ClusterModels:
     """Count the GPUs of a topology by model."""
     counts: Counter[str] = Counter()
-    weights: dict[str, float] = {}
+    memory_mib: dict[str, int] = {}
     for shape, nodes in Counter(fleet.shape.tolist()).items():
         for gpu in fleet.shapes[shape].machine.gpus:
-            counts[gpu.model.name] += nodes
-            weights[gpu.model.name] = round(gpu.model.memory_mib / REFERENCE_MIB, 2) or 1.0
-    spellings = {folded(name): model.name for name, model in gpu_models.PRODUCTS.items() if model.name in counts}
-    spellings |= {folded(name): name for name in sorted(counts)}
-    return ClusterModels(fleet, dict(sorted(counts.items())), weights, spellings)
+            counts[product(gpu.model.name)] += nodes
+            memory_mib[gpu.model.name] = gpu.model.memory_mib
+    weights = {product(name): round(mib / REFERENCE_MIB, 2) or 1.0 for name, mib in sorted(memory_mib.items())}
+    return ClusterModels(fleet, dict(sorted(counts.items())), weights, frozenset(memory_mib))
+
+
+def product(name: str) -> str:
+    """Return the model of a name in the fleet.
+
+    >>> product("nvidia.com/gpu:L40S"), product("L40S")
+    ('L40S', 'L40S')
+    """
+    return name.partition(":")[2] if plugin_resources.resource_of(name) else name
+
+
+@functools.lru_cache(maxsize=REMEMBERED)
+def canonical(name: str) -> str:
+    """Return what all names of a model have in common.
+
+    >>> canonical("NVIDIA-H100-80GB-HBM3-SHARED") == canonical("nvidia.com/gpu:H100-SXM5-80GB")
+    True
+    """
+    known = gpu_products.model(product(name))
+    return folded(known.name if known else product(name))
 
 
 def folded(name: str) -> str:
@@ -89,12 +119,15 @@ def held(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> Held:
     for grant in grants:
         gpus, own = fleet.nodes[grant.node].gpus, grant.gpus
         for gpu in own:
-            milli[gpus[gpu].model.name] += max(1, grant.gpu_milli // len(own))
+            milli[product(gpus[gpu].model.name)] += max(1, grant.gpu_milli // len(own))
     return tuple(sorted(milli.items()))
 
 
 def restricted(gang: gangs.Gang, models: Collection[str]) -> gangs.Gang:
-    """Return a gang that accepts only some of its models. Alternatives keep their positions, which placements refer to."""
+    """Return a gang that accepts only some of its models, by their names in the fleet.
+
+    Alternatives keep their positions, which placements refer to.
+    """
 
     def among(accepted: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(sorted(model for model in models if not accepted or model in accepted)) or (NO_MODEL,)

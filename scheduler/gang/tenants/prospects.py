@@ -30,9 +30,25 @@ class Prospects:
     lowest: dict[str, int] = field(default_factory=dict)
     lowest_elastic: float = math.inf
     shares: dict[str, dict[int, tuple[float, float]]] = field(default_factory=dict)
+    _answers: dict[tuple[object, ...], bool] = field(default_factory=dict)
+    _counted: set[tuple[object, ...]] = field(default_factory=set)
 
     def may_have_victims(self, gang: gangs.Gang) -> bool:
         """Return False only if `capacity_search.victim_sets` has no gang for it that is within its time limits."""
+        alike = (
+            gang.tenant,
+            gang.priority,
+            gang.roles,
+            gang.min_member,
+            gang.guaranteed,
+            gang.name in self.ledger.shares.preemptors,
+        )
+        answer = self._answers.get(alike)
+        if answer is None:
+            answer = self._answers[alike] = self._may_have_victims(gang)
+        return answer
+
+    def _may_have_victims(self, gang: gangs.Gang) -> bool:
         ledger, node = self.ledger, self.ledger.tree[gang.tenant]
         if self.lowest.get(gang.tenant, math.inf) < gang.priority:
             return True
@@ -56,6 +72,15 @@ class Prospects:
             self.lowest_elastic = min(self.lowest_elastic, gang.priority)
         if not (holding.may_leave or gang.protected_pods):
             return
+        alike = (
+            gang.tenant,
+            gang.as_victim,
+            None if gang.min_member else ledger.need(holding.counted()),
+            ledger.on_models.get(gang.name),
+        )
+        if alike in self._counted:
+            return
+        self._counted.add(alike)
         self.lowest[gang.tenant] = min(self.lowest.get(gang.tenant, gang.as_victim), gang.as_victim)
         node = ledger.tree[gang.tenant]
         if not (node.has_children or ledger.borrows(gang.tenant)):

@@ -27,10 +27,10 @@ class Amount:
 
 @dataclass(frozen=True, slots=True)
 class GpuQuota:
-    """The quota for one GPU model, or for `ANY`. A limit of None is no limit."""
+    """The quota for one GPU model, or for `ANY`. A limit of None is no limit; a nominal of None is the children's."""
 
     model: str = ANY
-    nominal: Amount = Amount(0)
+    nominal: Amount | None = None
     borrowing_limit: Amount | None = None
     lending_limit: Amount | None = None
 

@@ -66,13 +66,12 @@ class Node:
     gpu_weights: Mapping[str, float] = field(default_factory=dict)
     is_object: bool = False
     has_children: bool = False
+    times: time_limits.TimeLimits = time_limits.NONE
     bounded: tuple[str, ...] = field(init=False)
 
     def __post_init__(self) -> None:
         bounded = tuple(model for model, limit in self.limits.items() if limit.ceiling < UNLIMITED)
         object.__setattr__(self, "bounded", bounded)
-
-    times: time_limits.TimeLimits = time_limits.NONE
 
     def limit(self, model: str = ANY) -> Limit:
         """Return its limit for a model."""
@@ -214,6 +213,7 @@ class _Builder:
         for path in paths:
             self.nodes[path[0]] = self._node(path)
         for path in reversed(paths):
+            self._add_limits(path[0])
             self._add_up(path[0])
         for path in paths:
             self._scale_children(path[0])
@@ -231,6 +231,19 @@ class _Builder:
         tenant = self.tenants[path[0]]
         above = self.nodes[path[1]] if path[1:] else Node((), gpu_weights=self.models.weights)
         own = {model: weight for name, weight in tenant.gpu_weights if (model := self._model(tenant.name, name))}
+        return Node(
+            path,
+            weight=tenant.weight,
+            half_life_s=above.half_life_s if tenant.half_life_s is None else tenant.half_life_s,
+            gpu_weights={**above.gpu_weights, **own} if own else above.gpu_weights,
+            is_object=True,
+            has_children=tenant.name in self.children,
+            times=tenant.times.over(above.times),
+        )
+
+    def _add_limits(self, name: str) -> None:
+        """Give a node the limits that its tenant states; its children have theirs by now."""
+        tenant = self.tenants[name]
         limits = dict(self._limits(tenant))
         if tenant.quotas and ANY not in limits:  # it may use only the models that it lists
             limits = dict.fromkeys(self.models.gpus, SHUT) | limits
@@ -239,19 +252,7 @@ class _Builder:
             limits[ANY] = Limit(nominal, min(ceiling, UNLIMITED), withheld)
         else:
             stated = frozenset({ANY, *limits})
-        half_life_s = above.half_life_s if tenant.half_life_s is None else tenant.half_life_s
-        weights = {**above.gpu_weights, **own} if own else above.gpu_weights
-        return Node(
-            path,
-            limits,
-            stated,
-            tenant.weight,
-            half_life_s,
-            weights,
-            True,
-            tenant.name in self.children,
-            tenant.times.over(above.times),
-        )
+        self.nodes[name] = replace(self.nodes[name], limits=limits, stated=stated)
 
     def _limits(self, tenant: specs.Tenant) -> Iterator[tuple[str, Limit]]:
         for quota in tenant.quotas:
@@ -259,7 +260,7 @@ class _Builder:
             if model is None:
                 continue
             there = self.models.gpus[model] if model else sum(self.models.gpus.values())
-            nominal = quota.nominal.gpus(there) * WHOLE
+            nominal = self._promised(tenant.name, model) if quota.nominal is None else quota.nominal.gpus(there) * WHOLE
             borrow, lend = (
                 UNLIMITED if limit is None else limit.gpus(there) * WHOLE
                 for limit in (quota.borrowing_limit, quota.lending_limit)
@@ -267,7 +268,7 @@ class _Builder:
             yield model, Limit(nominal, min(nominal + borrow, UNLIMITED), max(0, nominal - lend))
 
     def _promised(self, name: str, model: str) -> int:
-        return sum(self.nodes[child].limit(model).nominal for child in self.children[name])
+        return sum(self.nodes[child].limit(model).nominal for child in self.children.get(name, ()))
 
     def _add_up(self, name: str) -> None:
         """Give a parent the sum of its children's nominal quotas, for all of which it says nothing."""

@@ -5,9 +5,9 @@ import pickle
 import pytest
 
 from scheduler.forecast import futures
-from scheduler.gang import effects, events, queue_config, victims
+from scheduler.gang import effects, events, queue_config, serving, victims
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.tenants import summaries
+from scheduler.gang.tenants import specs, summaries
 from scheduler.messages import refusal_messages, tenant_messages
 from scheduler.record import journals, ledger, logs, replays
 from tests.gang.tenants.teams import B200, L40S, Teams, cluster, quota, tenant
@@ -163,6 +163,33 @@ def test_children_that_promise_too_much_are_lowered_in_proportion():
     tree = Teams.of(tenant("top", quota(12)), *children).machine.ledger.tree
     assert [tree.quotas()[name].nominal for name in "ab"] == [8, 4]
     assert "have nominal quotas of 24 GPUs and it has 12" in tenant_messages.describe(tree.problems["a"])
+
+
+def test_a_parent_that_states_only_a_limit_has_the_quotas_of_its_children():
+    top = tenant("top", specs.GpuQuota(borrowing_limit=specs.Amount(4)))
+    teams = Teams.of(top, tenant("a", quota(8), parent="top"), tenant("b", quota(4), parent="top"))
+    teams.submit("a", 6)
+    assert teams.usage() == {"a": 16} and not teams.machine.ledger.tree.problems
+
+
+def test_a_guaranteed_gang_is_limited_only_by_an_object_of_its_own_tenant():
+    teams = Teams.of(tenant("a", quota(4)))
+    for name in ("a", "stranger"):
+        teams.submit(name, 2, preemptible=False, guaranteed=True)
+    assert teams.usage() == {"a": 4, "stranger": 8}
+
+
+def test_a_new_tree_preempts_in_steps(monkeypatch):
+    monkeypatch.setattr(serving, "PREEMPTORS", 2)
+    teams = Teams.of(preempt=True)
+    teams.submit("a", 6)
+    teams.submit("b", 5)
+    teams.handle(events.TenantsChanged((tenant("b", quota(20)),)))
+    evicted = [len(teams.evictions)]
+    while (due := teams.machine.next_tick()) < teams.now + 10:
+        teams.handle(events.Tick(), due - teams.now)
+        evicted.append(len(teams.evictions))
+    assert evicted == [2, 4, 5] and teams.usage() == {"a": 4, "b": 20}
 
 
 def test_an_object_replaces_the_row_of_the_file_and_the_other_rows_keep_their_meaning():

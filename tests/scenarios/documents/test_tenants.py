@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -9,8 +10,10 @@ import yaml
 
 from scheduler.common import bad_input
 from scheduler.documents.kinds import tenants
+from scheduler.messages import tenant_messages
 from scheduler.record import replays
-from tests.support import scenarios, towns
+from tests.support import live, scenarios, towns
+from tests.testbed.fleet import nodes, presets
 
 TENANTS = "tenants.muster.dev"
 EXAMPLE = Path(__file__).parents[3] / "deploy/scheduler/examples/tenants.yaml"
@@ -22,9 +25,9 @@ async def create(town, **specs):
     await asyncio.sleep(2)
 
 
-async def submit(town, tenant, count):
+async def submit(town, tenant, count, resource=""):
     for _ in range(count):
-        town.submit(towns.Gang(f"{tenant}{len(town.made)}", "job", 2, 4, tenant=tenant))
+        town.submit(towns.Gang(f"{tenant}{len(town.made)}", "job", 2, 4, tenant=tenant, resource=resource))
         await asyncio.sleep(2)
     await asyncio.sleep(10)
 
@@ -97,11 +100,39 @@ def test_a_namespace_charges_only_tenants_that_list_it(tmp_path, monkeypatch):
         await submit(town, "invented", 1)
         assert running(town) == {}
         assert "tenant default has no quota" in str(placement(town, "rich0")["status"])
+        assert "no Tenant rich lists the namespace default" in str(placement(town, "rich0")["status"])
         town.patch(TENANTS, "rich", {"spec": {"namespaces": ["default"]}})
         await asyncio.sleep(10)
         assert running(town) == {"rich": 1} and status(town, "rich")["used"] == 8
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
+def test_the_first_tenant_changes_the_tenant_of_nobody_else(tmp_path, monkeypatch):
+    async def play(town):
+        await submit(town, "team", 1)
+        loop, first = town.home.scheduler.loop, tenants.KIND.read_object("first", {})
+        assert tenants.admit(loop, "first", first) == [tenant_messages.FIRST_TENANT]
+        await create(town, first={})
+        await submit(town, "team", 1)
+        assert [holding.gang.tenant for holding in loop.machine.held] == ["team", "team"]
+        assert tenants.admit(loop, "second", tenants.KIND.read_object("second", {})) == []
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+
+
+@pytest.mark.parametrize("model", ["H100-SXM5-80GB", "NVIDIA-H100-80GB-HBM3"])
+def test_one_quota_counts_a_model_from_device_plugins_and_from_claims(tmp_path, monkeypatch, model):
+    async def play(town):
+        plugged = presets.read("hgx-h100=2,dgx-a100=1@device-plugin")
+        await live.furnish(town.home.api, nodes.bodies(replace(plugged, name="plugged")))
+        await create(town, a={"quotas": [{"gpuModel": model, "nominal": 16, "borrowingLimit": 0}]})
+        await submit(town, "a", 1)
+        await submit(town, "a", 2, towns.GPU)
+        assert scenarios.running(town) == {"a0", "a1"} and condition(town, "a")["reason"] == "Ready"
+        assert status(town, "a")["gpuModels"] == [{"gpuModel": "H100-SXM5-80GB", "nominal": 16, "used": 16}]
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_the_example_and_its_mistakes(tmp_path, monkeypatch):
