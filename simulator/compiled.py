@@ -84,6 +84,9 @@ def refusal(
 
 def _quick_refusal(trace: jobs.Trace) -> str:
     """Return why the queue ``quick`` needs the machine, "" when it does not."""
+    undeclared = trace.priority[trace.expected_s == 0]
+    if len(undeclared) and undeclared.max() > trace.priority.min():
+        return "it knows jobs without a declared run time in the lowest priority only"
     examples, _ = _likes(trace)
     kinds = {kind for gang in examples for kind in run_times.other_kinds(gang)}
     if len(kinds) > run_times.KINDS or any(gang.template for gang in examples):

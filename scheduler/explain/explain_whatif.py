@@ -14,7 +14,7 @@ from scheduler.cluster import fleet, taken_accelerators
 from scheduler.common.http import problems
 from scheduler.explain import answer_types, explain_gangs, explain_policies, manifest
 from scheduler.gang import capacity_search, decision_machine, effects, events
-from scheduler.gang.reservations import followed_gangs, reserved_capacity
+from scheduler.gang.reservations import followed_gangs, reserved_capacity, reserved_nodes
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import gangs, node_admission, reasons
 from scheduler.node_rules import assigned_domains
@@ -229,6 +229,8 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
     """Place a gang as the last of its equals in the queue; one that `starts` takes its devices."""
     entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
+    if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
+        reserved_nodes.update(machine, machine.now)  # as its submission would
     machine.preemptor = ""
     decision = machine.never(gang) or machine.place(entry)
     if isinstance(decision, reasons.Rejection) and not decision.permanent and machine.assume_preemption(gang):

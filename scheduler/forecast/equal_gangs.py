@@ -61,6 +61,8 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
+    if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
+        return None  # its submission may cause a reservation
     deadline, lasts_s = machine.now, 0
     if config.mode == "quick":
         own_s = machine.expected_s(gang)

@@ -79,7 +79,7 @@ def is_contested(machine: decision_machine.Machine, room: Room) -> bool:
     """Return whether a gang that waits could start by then too, or have nodes reserved for it."""
     config, waiting = machine.config, machine.queue.waiting.values()
     if config.mode == "quick":
-        starving = any(entry.key[1] <= room.time for entry in waiting)
+        starving = any(entry.first_deadline <= room.time for entry in waiting)
     else:
         starving = bool(config.patience_s) and any(room.time - entry.since >= config.patience_s for entry in waiting)
     able = {id(entry.shape): entry.gang for entry in waiting if entry.shape.whole_gpus <= room.free.free_gpus}

@@ -9,6 +9,7 @@ By the square root all gangs together wait 8 % longer, and gangs of over 16 GPUs
 That takes a run time of the gang's own: declared, or learned from its template. Without one, the deadline grows with the gang's
 GPUs, so that small gangs go first and gangs of one size keep their order. The run times of other gangs are too poor a guess for
 this: an order by them gains nothing in the mean, makes the longest waits up to twice as long, and reserves nodes too early.
+That is only the order among equals: against gangs of lower priority the guess counts, see `priority_deadline`.
 """
 
 import math
@@ -65,6 +66,13 @@ def deadline(
     if expected_s or gang.serves:  # a replica has no run time to declare, and must not fall behind all jobs for that
         return submitted + min(bounds.longest_s, bounds.stretch * (expected_s or UNKNOWN_S) / earlier(gang, config))
     return submitted + min(bounds.longest_s, bounds.stretch * UNKNOWN_S * _gpus(gang))
+
+
+def priority_deadline(
+    submitted: float, gang: gangs.Gang, guessed_s: float | None, config: queue_config.QueueConfig
+) -> float:
+    """Return when lower priorities stop overtaking a gang that has no run time of its own, by the run times of other gangs."""
+    return deadline(submitted, gang, guessed_s or UNKNOWN_S, config)
 
 
 def bounds_of(config: queue_config.QueueConfig) -> Bounds:

@@ -126,7 +126,7 @@ class Machine(machine_state.MachineState):
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
         times = [each.needed_at for each in self.reservations]
         if self.config.mode == "quick":
-            times += (entry.key[1] for entry in heads)
+            times += (time for entry in heads for time in (entry.key[1], self.queue.deadline_of(entry)))
         elif self.config.patience_s:
             times += (entry.since + self.config.patience_s for entry in heads)
         return min((time for time in times if time > after), default=math.inf)

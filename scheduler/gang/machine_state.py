@@ -699,6 +699,11 @@ class MachineState:
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang; its reason to wait is given at the end of the event."""
         entry = self.queue.add(gang, number, now, *self.deadline(gang, now))
+        if self.config.mode == "quick" and not self.lasts_s.get(gang.name, self.expected_s(gang)):
+            submitted, guessed_s = self.submitted[gang.name], self.runs.expected_s(gang)
+            self.queue.set_priority_deadline(
+                entry, deadlines.priority_deadline(submitted, gang, guessed_s, self.config)
+            )
         if self.foreign.waiting or self.reservations.may_favour(entry.key):
             entry.shape.blocked = False  # its like may have been refused only for being behind
         self._queued.append(gang.name)

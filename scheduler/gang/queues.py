@@ -6,6 +6,7 @@ capacity appears that could matter. A pass over the queue therefore touches shap
 
 import heapq
 import math
+import sys
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterator
@@ -52,6 +53,8 @@ class Waiting:
         Until then no moves are looked for again.
     absent : bool
         It was evicted and its next pods may never come: nobody leaves for it, see `QueueConfig.awaits_pods`.
+    priority_deadline : float
+        Its deadline against gangs of lower priority; infinite unless that is before the one in `key`.
     """
 
     gang: gangs.Gang
@@ -64,6 +67,26 @@ class Waiting:
     search_after: float = 0.0
     gone: bool = False
     absent: bool = False
+    priority_deadline: float = math.inf
+
+    @property
+    def first_deadline(self) -> float:
+        """Return from when capacity may be reserved for it."""
+        return min(self.key[1], self.priority_deadline)
+
+    def is_between_deadlines(self, now: float) -> bool:
+        """Return whether gangs of its priority may still overtake it, and lower ones may not."""
+        return self.priority_deadline <= now < self.key[1]
+
+    @property
+    def behind_equals(self) -> Key:
+        """Return the place between the gangs of its priority and those of a lower one."""
+        return self.key[0], math.inf, sys.maxsize
+
+    @property
+    def priority_key(self) -> Key:
+        """Return `key` with the deadline against gangs of lower priority."""
+        return self.key[0], self.priority_deadline, self.number
 
     @property
     def number(self) -> int:
@@ -154,6 +177,7 @@ class Queue:
     _order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
     by_run_time: bool = False
     of_tenant: Counter[str] = field(default_factory=Counter)
+    _priority_order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
 
     def copy(self) -> "Queue":
         """Return a queue of its own, with the same refusals."""
@@ -164,6 +188,7 @@ class Queue:
             other.waiting[entry.gang.name] = own
             other._order.append((key, turn, own))
             other._join(own)
+        other._priority_order = [(key, turn, other.waiting[each.gang.name]) for key, turn, each in self._priority_order]
         return other
 
     def add(self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0) -> Waiting:
@@ -176,12 +201,20 @@ class Queue:
         self._join(entry)
         return entry
 
+    def set_priority_deadline(self, entry: Waiting, deadline: float) -> None:
+        """Give a gang that was just added an earlier deadline against gangs of lower priority."""
+        if deadline < entry.key[1]:
+            entry.priority_deadline = deadline
+            insort(self._priority_order, (entry.priority_key, entry.turn, entry))
+
     def remove(self, name: str) -> Waiting | None:
         """Take a gang out, None when it does not wait."""
         entry = self.waiting.pop(name, None)
         if entry is not None:
             entry.gone = True
             del self._order[bisect_left(self._order, (entry.key, entry.turn))]
+            if entry.priority_deadline < math.inf:
+                del self._priority_order[bisect_left(self._priority_order, (entry.priority_key, entry.turn))]
             entry.shape.count -= 1
             if self.by_tenant:
                 self.of_tenant[entry.gang.tenant] -= 1
@@ -259,14 +292,19 @@ class Queue:
 
     def past_deadline(self, now: float) -> Iterator[Waiting]:
         """Yield the gangs that are past their starvation deadline, in order; the queue stays as it is meanwhile."""
-        place = 0
-        while place < len(self._order):
-            (priority, due, _), _, entry = self._order[place]
-            if due <= now:
-                yield entry
-                place += 1
-            else:
-                place = bisect_left(self._order, ((priority, math.inf, 0),))
+        return _past(self._order, now, math.inf)
+
+    def past_priority_deadline(self, now: float, above: float) -> Iterator[Waiting]:
+        """Yield the gangs above a priority that are past their `Waiting.priority_deadline` only, by priority and that time."""
+        return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
+
+    def lowest_priority(self) -> float:
+        """Return the lowest priority of a waiting gang; infinite if none waits."""
+        return self._order[-1][2].gang.priority if self._order else math.inf
+
+    def deadline_of(self, entry: Waiting) -> float:
+        """Return from when capacity is reserved for a gang, given who else waits."""
+        return entry.first_deadline if entry.gang.priority > self.lowest_priority() else entry.key[1]
 
     def alike(self, gang: gangs.Gang, lasts_s: int = 0) -> Shape | None:
         """Return the shape of a gang where others of it wait, None where none does."""
@@ -303,6 +341,18 @@ class Queue:
         entry.shape.count += 1
         if self.by_tenant:
             self.of_tenant[entry.gang.tenant] += 1
+
+
+def _past(order: list[tuple[Key, int, Waiting]], now: float, before: float) -> Iterator[Waiting]:
+    """Yield the gangs of a sorted list whose keys have a deadline that has passed, and a negated priority below `before`."""
+    place = 0
+    while place < len(order) and order[place][0][0] < before:
+        (priority, due, _), _, entry = order[place]
+        if due <= now:
+            yield entry
+            place += 1
+        else:
+            place = bisect_left(order, ((priority, math.inf, 0),))
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:

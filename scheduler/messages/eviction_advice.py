@@ -98,7 +98,7 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     entry, config = machine.queue.waiting.get(gang.name), machine.config
     if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
         return
-    deadline, lower = entry.key[1], (each for each in machine.held if each.gang.priority < gang.priority)
+    deadline, lower = entry.first_deadline, (each for each in machine.held if each.gang.priority < gang.priority)
     if wait.refusal.reason in LACKS_ROOM and machine.now < deadline and _on_its_nodes(machine, gang, lower):
         yield Cause.of("Overtaken", wait_s=deadline - machine.submitted.get(gang.name, entry.since))
 

@@ -172,6 +172,36 @@ def test_a_gang_keeps_the_place_that_its_size_gave_it_when_its_template_becomes_
     assert machine.queue.waiting["waits"].key[1] == 10 + 16 * HOUR
 
 
+@pytest.mark.parametrize("quotas", [(), (queue_config.Quota("a", 16),)], ids=["nodes", "quota"])
+@pytest.mark.parametrize(
+    ("hours", "priority", "overtakes"), [(3.9, 0, True), (4.1, 0, False), (4.1, 1, True), (129, 1, False)]
+)
+def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equals_for_days(
+    quotas: tuple[queue_config.Quota, ...], hours: float, priority: int, overtakes: bool
+):
+    """The deadlines of 16 GPUs are 4 and 128 hours. Three of the six nodes, or a quarter of the quota, are in use."""
+    machine = core(mode="quick", quotas=quotas)
+    submit(machine, 0, gang("runs", 1 if quotas else 3, tenant="a", priority=1))
+    submit(machine, 0, gang("large", 4, tenant="a", priority=1))
+    assert not machine.reservations
+    small = gang("small", 1, 1, tenant="a", priority=priority, expected_s=2 * HOUR)
+    assert submit(machine.copy(), hours * HOUR, small) == ["small"] * overtakes
+
+
+def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the_later_deadline():
+    machine = core(mode="quick")
+    submit(machine, 0, gang("runs", 3, expected_s=500 * HOUR), gang("large", 4, priority=1))
+    assert machine.ages_at(0) == 128 * HOUR
+    submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
+    assert machine.ages_at(1) == 4 * HOUR
+    machine.handle(events.QueueAged(), 4 * HOUR)
+    assert machine.reservations.starving.owner.name == "large"
+    equal = gang("equal", 3, priority=1, expected_s=900 * HOUR)
+    assert submit(machine.copy(), 5 * HOUR, equal) == ["equal"]
+    assert submit(machine, 129 * HOUR, equal) == []
+    assert starts(machine.handle(events.GangFinished("runs"), 130 * HOUR)) == ["large"]
+
+
 QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)
 
 

@@ -39,10 +39,23 @@ def test_a_log_opens_whole_and_keeps_the_invariants(folder: Path, term: str) -> 
     assert not list(ledger.check(log))
 
 
+REFILLED = "Start g21 on n00[2] n00[3] n00[2]; Start g23 on n10[0] n10[1]"
+CHANGED = {
+    # g0 has 16 GPUs and declares no run time, so it now goes after g70, which has 4 and declares 500 s.
+    "events-quotas7": (
+        replays.Difference(79, "Start g0 on n10[0,1,2,3]", "Start g70 on n10[0,1,2,3]"),
+        replays.Difference(
+            84, *(f"Evict {gang} (NodeRemoved); {REFILLED}; Start {gang} on n30[0,1,2,3]" for gang in ("g0", "g70"))
+        ),
+    )
+}
+"""Every decision of the second release that today's rules make otherwise."""
+
+
 @pytest.mark.parametrize("term", journals.terms(SECOND))
 def test_the_second_release_started_and_evicted_as_today_s_rules_do(term: str) -> None:
     replayed = replays.replay(SECOND, term)
-    assert replayed.starts > 0 and not replayed.differences
+    assert replayed.starts > 0 and replayed.differences == CHANGED.get(term, ())
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

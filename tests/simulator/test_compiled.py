@@ -170,16 +170,18 @@ def test_every_domain_rule_with_run_times_by_place_is_the_same_replay(name: str)
 
 
 def with_owners(trace: Trace, seed: int) -> Trace:
-    """Give jobs tenants and priorities; some declare run times, which are wrong by up to ten times."""
+    """Give jobs tenants and priorities; all but some of the lowest declare run times, wrong by up to ten times."""
     random = np.random.default_rng(seed)
     declared = np.round(trace.duration_s * 10 ** random.uniform(-1, 1, len(trace)))
-    return replace(
-        trace,
-        tenants=("", "a", "b"),
-        tenant=random.integers(3, size=len(trace)).astype(np.int32),
-        priority=random.integers(1 + seed % 3, size=len(trace)).astype(np.int32),
-        expected_s=np.where(random.random(len(trace)) < (0.0, 0.5, 1.0, 0.9)[seed % 4], declared, 0.0),
-    )
+    tenant, priority = (random.integers(kinds, size=len(trace)).astype(np.int32) for kinds in (3, 1 + seed % 3))
+    declares = (random.random(len(trace)) < (0.0, 0.5, 1.0, 0.9)[seed % 4]) | (priority > 0)
+    expected_s = np.where(declares, np.maximum(1, declared), 0.0)
+    return replace(trace, tenants=("", "a", "b"), tenant=tenant, priority=priority, expected_s=expected_s)
+
+
+def test_undeclared_jobs_above_the_lowest_priority_need_the_machine() -> None:
+    trace, scored = plain_trace(0, 20), scorings.compile_scoring(policies.load("muster"), mixed_fleet())
+    assert "lowest priority only" in compiled.refusal(trace, scored, queue_config.QueueConfig("quick"))
 
 
 @pytest.mark.parametrize("name", ["muster", "kueue-tas-best-fit"])

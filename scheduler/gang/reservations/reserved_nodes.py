@@ -1,10 +1,12 @@
 """Reserves nodes for the first gang that is past its starvation deadline and lacks capacity.
 
 In mode ``quick`` these are the nodes on which it can start first, and gangs that end before then may backfill. The other modes
-know no run times, and choose the nodes with the fewest GPUs in use.
+know no run times, and choose the nodes with the fewest GPUs in use. A gang that is past its deadline against lower
+priorities only gets nodes while such a gang waits, and they stay open to its equals.
 """
 
 import bisect
+import heapq
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -37,7 +39,7 @@ def update(state: machine_state.MachineState, now: float) -> None:
     for entry in _starving(state, now):
         nodes, needed_at = _choose(state, _whole(state, entry), now)
         if nodes or state.config.mode == "quick":
-            key = state.standing(entry.gang, entry.key)
+            key = entry.behind_equals if entry.is_between_deadlines(now) else state.standing(entry.gang, entry.key)
             state.reservations.add(Reservation(Purpose.STARVING, entry.gang, key, nodes, needed_at=needed_at))
             return
 
@@ -57,14 +59,16 @@ def is_current(state: machine_state.MachineState, now: float) -> bool:
     if state.config.mode != "quick":
         return reserved.owner.name in state.queue.waiting and not in_vain(state)
     first = next(_starving(state, now), None)
-    same = first is not None and first.gang.name == reserved.owner.name
+    if first is None or first.gang.name != reserved.owner.name:
+        return False
+    same = (reserved.key == first.behind_equals) == first.is_between_deadlines(now)
     return same and now < reserved.needed_at and not in_vain(state)
 
 
 def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.Waiting]:
     """Yield the gangs that are past their starvation deadline and lack capacity, in turn."""
     quick, patience_s = state.config.mode == "quick", state.config.patience_s
-    entries = state.queue.past_deadline(now) if quick else state.queue.in_order()
+    entries = _past_deadline(state.queue, now) if quick else state.queue.in_order()
     booked_out: dict[queues.Shape, bool] = {}
     for entry in state.in_turn(entries) if quick or patience_s else ():
         if (quick or now - entry.since >= patience_s) and lacks_capacity(state, entry):
@@ -72,6 +76,12 @@ def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.
                 booked_out[entry.shape] = _waits_for_calendar(state, entry.gang)
             if not booked_out[entry.shape]:
                 yield entry
+
+
+def _past_deadline(queue: queues.Queue, now: float) -> Iterable[queues.Waiting]:
+    """Return the gangs past either deadline by priority; among equals, those last that only lower priorities may not overtake."""
+    both = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
+    return heapq.merge(*both, key=lambda entry: entry.key[0])
 
 
 def _waits_for_calendar(state: machine_state.MachineState, gang: gangs.Gang) -> bool:

@@ -41,10 +41,10 @@ def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
 
 
 def is_past_deadline(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
-    """Return whether a gang may no longer be overtaken."""
+    """Return whether a gang may no longer be overtaken, at least not by a waiting gang of lower priority."""
     config = state.config
     if config.mode == "quick":
-        return entry.key[1] <= state.now
+        return state.queue.deadline_of(entry) <= state.now
     return config.mode == "fifo" or (config.patience_s > 0 and state.now - entry.since >= config.patience_s)
 
 
@@ -87,7 +87,8 @@ def _reservation(state: machine_state.MachineState, entry: queues.Waiting, ends:
     else:
         needed_at = before.needed_at if before and state.now < before.needed_at else _free_at(state, entry, ends())
     quota, borrows = entry.shape.least_milli, state.ledger.exceeds_own(gang)
-    return Reservation(Purpose.QUOTA, gang, entry.key, quota=quota, borrows=borrows, needed_at=needed_at)
+    key = entry.behind_equals if entry.is_between_deadlines(state.now) else entry.key
+    return Reservation(Purpose.QUOTA, gang, key, quota=quota, borrows=borrows, needed_at=needed_at)
 
 
 def _ends(state: machine_state.MachineState) -> Ends:

@@ -2,7 +2,8 @@
 
 Every draw takes weeks of a trace at random, so that one lucky week decides nothing. Muster and its peers see the same draws.
 Each rule says what its jobs declare. The traces name no templates from which run times could be learned. Nor do they name tenants
-or GPU models, so these classes of jobs are compared on the workload of the demonstration.
+or GPU models, so these classes of jobs are compared on the workload of the demonstration. Only there is Muster told the mix of
+pods, as by `expectedPods`.
 """
 
 import functools
@@ -19,7 +20,7 @@ from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.placement import scorings
 from scheduler.snapshot import topologies
-from simulator import compiled, demo, outcomes, replay, scenario, workers
+from simulator import compiled, demo, outcomes, replay, workers
 from simulator.collectives import runtimes
 from simulator.fleet import fleets
 from simulator.planning import demands
@@ -144,8 +145,8 @@ def replayed(draw: Draw, stopped: Callable[[], bool]) -> dict[str, Sums]:
     if draw.path is None:
         return {rule.name: summed(demonstration(rule, draw.seed).run(stopped=stopped)) for rule in (MUSTER, *PEERS)}
     trace = demand(draw.path, draw.load, draw.seed, draw.most)
-    target, times = scenario.target_of(trace), runtimes.by_name("collectives")
-    scoring = functools.cache(lambda policy: scorings.compile_scoring(policies.load(policy), fleet(), target))
+    times = runtimes.by_name("collectives")
+    scoring = functools.cache(lambda policy: scorings.compile_scoring(policies.load(policy), fleet()))
     made = (
         compiled.Compiled(rule.told(trace, draw.seed), scoring(rule.policy), rule.queue, times=times) for rule in RULES
     )
