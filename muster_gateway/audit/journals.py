@@ -1,6 +1,8 @@
 """Journals: each process that decides writes its records down before it answers; the keeper takes them into the log.
 
-A record is on the disk when `Journal.append` returns. All records that wait share one write and one flush, done in a thread.
+A record is on the disk when `Journal.append` returns. All records that wait share one write and one flush. The event loop
+waits for it: every answer needs a flush anyway, and handing batches to a thread took more processor time than they do.
+
 A journal that is not `durable` leaves the flush to the keeper: its records survive the death of every process, but a power cut
 takes those of the last second along.
 """
@@ -11,9 +13,7 @@ import asyncio
 import contextlib
 import fcntl
 import os
-import queue
 import secrets
-import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -40,6 +40,7 @@ Written = Callable[[OSError | None], None]
 class _Batch:
     frames: list[bytes] = field(default_factory=list)
     written: list[Written] = field(default_factory=list)
+    is_due: bool = False
 
 
 class Journal:
@@ -54,10 +55,7 @@ class Journal:
         self._size = 0
         self._room = 0
         self._waiting = _Batch()
-        self._busy = False
         self._closed = False
-        self._batches: queue.SimpleQueue[tuple[_Batch, asyncio.AbstractEventLoop] | None] = queue.SimpleQueue()
-        self._thread = threading.Thread(target=self._write_batches, name=f"journal {worker_name}", daemon=True)
 
     @classmethod
     def open(cls, folder: Path, worker_name: str, *, durable: bool = True) -> Journal:
@@ -75,7 +73,6 @@ class Journal:
         journal = cls(folder / FOLDER, worker_name, durable)
         files.make_folder(journal._folder)
         journal._begin_file()
-        journal._thread.start()
         return journal
 
     async def append(self, record: Mapping[str, Any]) -> None:
@@ -88,8 +85,8 @@ class Journal:
         """
         await self.append_all((record,))
 
-    async def append_all(self, several: Iterable[Mapping[str, Any]]) -> None:
-        """Write records at once, as `append` does one."""
+    async def append_all(self, several: Iterable[Mapping[str, Any]], within_s: float = 0.0) -> None:
+        """Write records at once, as `append` does one; for `within_s` they wait for a flush that other records need."""
         ended = asyncio.get_running_loop().create_future()
 
         def written(error: OSError | None) -> None:
@@ -100,70 +97,46 @@ class Journal:
             else:
                 ended.set_exception(error)
 
-        self._put(b"".join(frames.encode(records.encode(record)) for record in several), written)
+        self._put(b"".join(frames.encode(records.encode(record)) for record in several), written, within_s)
         await ended
 
     def write(self, record: Mapping[str, Any], written: Written) -> None:
         """Write a record as `append` does, for callers who have no task that could wait."""
-        self._put(frames.encode(records.encode(record)), written)
+        self._put(frames.encode(records.encode(record)), written, 0.0)
 
-    def _put(self, frame: bytes, written: Written) -> None:
+    def _put(self, frame: bytes, written: Written, within_s: float) -> None:
         if self._closed:
             raise ValueError("the journal is closed")
         self._waiting.frames.append(frame)
         self._waiting.written.append(written)
-        if not self._busy:
-            self._busy = True
-            loop = asyncio.get_running_loop()
-            loop.call_soon(self._write_waiting, loop)  # with all records of this turn of the loop
+        if within_s:
+            asyncio.get_running_loop().call_later(within_s, self._write_waiting)
+        elif not self._waiting.is_due:
+            self._waiting.is_due = True
+            asyncio.get_running_loop().call_soon(self._write_waiting)  # with all records of this turn of the loop
 
     def close(self) -> None:
         """Write what waits and give the file to the keeper."""
-        if self._closed:
-            return
-        self._closed = True
-        if self._waiting.frames:
-            self._write_waiting(asyncio.get_running_loop())
-        self._batches.put(None)
-        self._thread.join()
+        if not self._closed:
+            self._closed = True
+            self._write_waiting()
+            self._end_file()
 
-    def _write_waiting(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _write_waiting(self) -> None:
         batch, self._waiting = self._waiting, _Batch()
-        if not batch.frames:  # `close` was quicker
-            return
-        if self._durable:
-            self._batches.put((batch, loop))
+        if not batch.frames:  # an earlier call took them along
             return
         error: OSError | None = None
         try:
             self._write_now(b"".join(batch.frames))
         except OSError as problem:
             error = problem
-        self._finish(batch, error)
-
-    def _finish(self, batch: _Batch, error: OSError | None) -> None:
-        loop = asyncio.get_running_loop()
         for written in batch.written:
             try:
                 written(error)
             except Exception as defect:  # of one caller; the others still hear of their records
-                loop.call_exception_handler({"message": "a record's writer has failed", "exception": defect})
-        self._busy = bool(self._waiting.frames)
-        if self._busy:
-            loop.call_soon(self._write_waiting, loop)
-
-    def _write_batches(self) -> None:
-        """Write batches until the journal is closed; runs in the thread."""
-        while (entry := self._batches.get()) is not None:
-            batch, loop = entry
-            error: OSError | None = None
-            try:
-                self._write_now(b"".join(batch.frames))
-            except OSError as problem:
-                error = problem
-            with contextlib.suppress(RuntimeError):  # the loop is closed, and no request waits any more
-                loop.call_soon_threadsafe(self._finish, batch, error)
-        self._end_file()
+                failure = {"message": "a record's writer has failed", "exception": defect}
+                asyncio.get_running_loop().call_exception_handler(failure)
 
     def _write_now(self, data: bytes) -> None:
         if self._descriptor < 0:

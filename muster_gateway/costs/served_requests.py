@@ -23,6 +23,9 @@ from muster_gateway.endpoints import hints, pool_views
 SOCKET = "served.sock"
 UNKNOWN = pool_views.Endpoint("")
 FLUSH_S = 0.5
+RECORD_S = 0.1
+"""No answer waits for these records, so they go to the disk with a decision's if one comes in this time."""
+
 TOGETHER = 200
 """Uses in one datagram; it has room for some thousand."""
 
@@ -138,7 +141,7 @@ class ServedRequests:
 
     async def _write(self, records: Sequence[Mapping[str, Any]]) -> None:
         try:
-            await self.journal.append_all(records)
+            await self.journal.append_all(records, RECORD_S)
         except OSError as error:
             decisions = [record["decision"] for record in records]
             log.warning("it is not on record where requests were served", decisions=decisions, problem=str(error))

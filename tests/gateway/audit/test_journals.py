@@ -181,3 +181,19 @@ def test_a_journal_may_get_its_name_while_the_folder_is_read(tmp_path, integrato
     renamed = folder / f".worker0.017c732bcc41b53b.000001{journals.SUFFIX}"
     monkeypatch.setattr(type(folder), "iterdir", lambda _: iter([renamed]))
     assert integrator.step(0.0) == 0
+
+
+@pytest.mark.usefixtures("virtual_time")
+async def test_records_that_can_wait_share_the_flush_of_a_decision(tmp_path, integrator, monkeypatch):
+    flushes = []
+    monkeypatch.setattr(os, "fdatasync", flushes.append)
+    journal = journals.Journal.open(tmp_path, "worker")
+    served = asyncio.create_task(journal.append_all([{"n": 0}], within_s=60))
+    await asyncio.sleep(1)
+    assert not flushes
+    await journal.append({"n": 1})
+    await served
+    assert len(flushes) == 1
+    await journal.append_all([{"n": 2}], within_s=60)  # no decision comes
+    journal.close()
+    assert (len(flushes), integrator.step(0.0)) == (2, 3)
