@@ -77,7 +77,7 @@ async def test_pods_that_ask_for_memory_share_a_gpu_that_is_published_for_that(t
 
 def test_results_repeat_the_calls_that_the_kubelet_skips() -> None:
     node = told(nvidia_devices.nvidia_gpu(0), skipNodeOperations=["*"])
-    assert node.machine("n") is None and resource_slices.CAN_SKIP in node._problems["n"]
+    assert node.machine("n") is None and resource_slices.CAN_SKIP in node._decoder.problems["n"]
     item = fleets.node_object("n")
     item["status"]["declaredFeatures"] = ["DRAOptionalNodeOperations"]
     node.update(nodes.read(item))
@@ -95,7 +95,7 @@ def test_partitions_that_exclude_each_other_are_refused(groups: tuple[list[str],
     parts = [nvidia_devices.nvidia_mig(0, "1g.5gb", 19, start, 1) | using(own) for start, own in enumerate(groups)]
     node = told(nvidia_devices.nvidia_gpu(0) | using(["whole"]), *parts)
     assert (node.machine("n") is not None) == planned
-    assert planned or "compatibilityGroups" in node._problems["n"]
+    assert planned or "compatibilityGroups" in node._decoder.problems["n"]
 
 
 def test_the_newest_class_stands_for_an_extended_resource() -> None:

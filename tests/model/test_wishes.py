@@ -35,6 +35,9 @@ def test_everything_is_read() -> None:
         names.CHECKPOINT: "2026-12-01T08:30:00Z",
         names.ALIKE: "gpu.muster.dev/rail, driverVersion",
         names.SEPARATE_GPUS: "true",
+        names.SCORING_POLICY: "fast-links",
+        names.TIME_LIMIT: "1h30m",
+        names.SOFT_TIME_LIMIT: "45m",
     }
     assert set(said) == set(annotations.READ)
     assert annotations.read(said, "pod ml/w") == annotations.GangAnnotations(
@@ -54,6 +57,9 @@ def test_everything_is_read() -> None:
         "gw:7f3a",
         ("rail", "driverVersion"),
         True,
+        policy="fast-links",
+        time_limit_s=5400,
+        soft_limit_s=2700,
     )
 
 

@@ -22,7 +22,7 @@ from scheduler.service import config
 from tests.patience import patient
 
 ROOT = Path(__file__).parents[2]
-PAGES = ("workloads", "devices", "topology", "queue", "kueue", "time-limits", "reservations", "teams")
+PAGES = ("workloads", "devices", "topology", "queue", "kueue", "time-limits", "reservations", "teams", "tuning")
 TEXT = "\n".join((ROOT / f"docs/{page}.md").read_text() for page in PAGES)
 INSTALL = (ROOT / "docs/install.md").read_text()
 EXAMPLES = ROOT / "deploy/scheduler/examples"
