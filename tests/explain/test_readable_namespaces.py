@@ -20,6 +20,8 @@ from tests.support import live
 SPACES = ("amber", "birch", "cobalt")
 """Every object has the name of its namespace in its own."""
 
+OF_ALL_NAMESPACES = "/explain/policy"
+
 
 def gang(space: str, name: str, size: int, priority: int = 0, **notes: str) -> list[dict[str, Any]]:
     pods = [live.pod(f"{space}-{name}-{i}", f"{space}-{name}", size, **notes) for i in range(size)]
@@ -57,7 +59,9 @@ async def asked(asker: questions.Asker, token: str) -> list[tuple[str, int, str]
         fleet = orjson.loads(await ask("/explain/top"))["nodes"]
         document = orjson.loads(await ask("/openapi.json"))
         for path, methods in document["paths"].items():
-            if "post" in methods:
+            if path == OF_ALL_NAMESPACES:
+                await ask(path, "kind: ScoringPolicy")
+            elif "post" in methods:
                 for space in SPACES:
                     items = gang(space, "new", 4, 10)
                     await ask(f"{path}?namespace={space}", yaml.safe_dump_all(items))
@@ -85,7 +89,9 @@ async def test_no_answer_names_what_the_caller_may_not_read(
     for own in ({"amber"}, {"birch", "cobalt"}):
         answers = await asked(asker, "+".join(sorted(own)))
         for path, status, text in answers:
-            if names(path) <= own:
+            if path == OF_ALL_NAMESPACES:
+                assert status == 403 and not names(text), text
+            elif names(path) <= own:
                 assert status != 403 and names(text) <= own, (path, text)
             else:
                 assert status == 403 and names(text) == names(path), (path, text)

@@ -1,0 +1,49 @@
+"""A hard time limit with the real controllers of Kueue, JobSet and Job, in a cluster that has a Tenant of another team."""
+
+from __future__ import annotations
+
+from scheduler.common.apiserver import paths
+from scheduler.model import names
+from tests.live import teams, work
+from tests.testbed.controllers import kueue, manifests
+
+TENANTS = paths.of(names.API_VERSION, "tenants")
+
+
+async def test_a_jobset_behind_kueue_needs_no_tenant_and_stays_stopped_until_its_limit_is_raised(
+    team: teams.Team,
+) -> None:
+    async def limit(duration: str) -> None:
+        patch = {"metadata": {"annotations": {names.TIME_LIMIT: duration}}}
+        await team.api.patch(team.path(work.JOBSET, "jobsets", "train"), patch)
+
+    quota: dict[str, str | int] = {"cpu": 64, "memory": "64Gi", "muster.dev/gpu": 16}
+    queue = [kueue.flavor(team.name), kueue.cluster_queue_of(team.name, quota, "muster-placement")]
+    await manifests.apply(team.api, [*queue, kueue.local_queue(team.name, "main", team.name)])
+    other = {"metadata": {"name": f"{team.name}-other"}, "spec": {"quotas": [{"nominal": 8}]}}
+    await team.api.create(TENANTS, {"apiVersion": names.API_VERSION, "kind": "Tenant", **other})
+    try:
+        workers = work.job_spec(2) | {"backoffLimit": 0}
+        await team.apply(work.jobset("train", {"workers": workers}, queue="main", failurePolicy={"maxRestarts": 3}))
+        first = {pod["metadata"]["uid"] for pod in await team.planned("jobset-train", 2)}
+
+        await limit("1s")
+        await team.event_note("JobSet/train", "GangEvicted", "time limit")
+
+        async def recreated() -> list | None:
+            pods = [pod for pod in await team.pods() if teams.alive(pod) and pod["metadata"]["uid"] not in first]
+            return pods if len(pods) == 2 else None
+
+        async def is_held() -> bool:
+            status = (await team.placement("jobset-train") or {}).get("status") or {}
+            return "does not start again" in status.get("message", "")
+
+        await team.until(is_held)
+        assert all(pod["spec"].get("schedulingGates") for pod in await team.until(recreated))
+        status = (await team.api.get(paths.of(kueue.VERSION, "clusterqueues", "", team.name)))["status"]
+        assert status["admittedWorkloads"] == 1, "the manual says that it keeps its quota"
+
+        await limit("1h")
+        assert first.isdisjoint(pod["metadata"]["uid"] for pod in await team.planned("jobset-train", 2))
+    finally:
+        await team.api.delete(f"{TENANTS}/{team.name}-other")
