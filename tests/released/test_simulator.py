@@ -5,7 +5,9 @@ from pathlib import Path
 from typing import Any
 
 import polars as pl
+import pytest
 
+from scheduler.placement.pricing import price_tables
 from simulator import cli
 from simulator.trace import traces
 from tests.released import stored
@@ -37,8 +39,9 @@ def decisions(folder: Path) -> list[dict[str, Any]]:
     return [{key: value for key, value in line.items() if key not in SENTENCES} for line in lines]
 
 
-def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path) -> None:
+def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
+    monkeypatch.setattr(price_tables, "FABRIC_PRESSURE", 0)  # the one intended change: no release spared NVL72 trays
     files = {"--fleet": "fleet.yaml", "--quota": "quotas.yaml", "--faults": "faults.yaml"}
     documents = [f"{option}={release / 'documents' / name}" for option, name in files.items()]
     before, out = release / "simulator/replay", tmp_path / "out"
