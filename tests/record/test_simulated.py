@@ -33,7 +33,8 @@ async def live_run(home: live.Cluster, gangs: int, pause_s: float) -> None:
 
     for number in range(gangs):
         name, size, claim = f"g{number}", dice.randint(1, 4), dice.choice(("one", "two", "four", "eight"))
-        await home.create(*(live.pod(f"{name}-{i}", name, size, claim) for i in range(size)))
+        declared = {"expected_seconds": str(pause_s)} if pause_s else {}  # without one, deadlines are hours away
+        await home.create(*(live.pod(f"{name}-{i}", name, size, claim, **declared) for i in range(size)))
         alive.append((name, size))
         while len(alive) > ALIVE:
             await one_goes()
