@@ -100,7 +100,7 @@ async def served(api: client.Client) -> bool:
 
 
 async def test_a_large_plan_is_taken_and_shown(api: client.Client, space: fixtures.Space) -> None:
-    observed = dataclasses.replace(large(space=space.name), bandwidth_mb_s=956_000, links_assumed=True)
+    observed = dataclasses.replace(large(space=space.name), bandwidth_mb_s=956_000, links_assumed=True, policy="tight")
     gang = observed_gangs.ObservedGang(observed.identity, pods.Owner(), None)
     path = paths.of(names.API_VERSION, names.PLURAL, space.name)
     item = await api.create(path, gang_placement.body(gang, observed, 1))
