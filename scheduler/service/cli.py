@@ -17,8 +17,6 @@ from scheduler.service import config
 with lazy_imports.deferred():
     import asyncio
 
-    import uvloop
-
     from scheduler.common import exit_errors, heap
     from scheduler.common.telemetry import logs
     from scheduler.observer import observers
@@ -44,7 +42,8 @@ def run(**values: Any) -> None:
     validated = options.validated(config.Config, values)
     logs.to_stderr(validated.log_level)
     heap.collect_seldom()
-    uvloop.run(app.main(validated))
+    # Not uvloop: for a callback that raises, it formats the callback's owner, which here is a dataclass with the whole cluster.
+    asyncio.run(app.main(validated))
 
 
 @group.command()
