@@ -131,6 +131,9 @@ class Accounts:
         for age, interval in enumerate(reversed(state.open)):
             reaching = [use for use in reaching if use[2] < interval.end]
             _add_uses(interval, reaching, MOST_SPANS["recent" if age < 2 else "older"])
+            # A pod that became known after the last write in an interval may have served in it all the same.
+            for name in sorted(interval.busy.keys() & servers.keys()):
+                interval.servers.setdefault(name, servers[name])
         state.uses = [
             (server, tenant, max(start, last), end) for server, tenant, start, end in state.uses if end > last
         ]

@@ -108,3 +108,12 @@ def test_every_second_is_booked_once(uses, steps, milli, delay):
         )
     for key in expected.keys() | result.keys():
         assert abs(expected[key] * accounts.MICRO - result[key]) <= len(steps) * 9000
+
+
+def test_a_request_is_charged_from_its_start_if_its_pod_was_not_known_in_that_interval():
+    books = accounts.Accounts()
+    books.extend(0, {})
+    books.extend(10, {})
+    books.add(accounts.Use("pod", "research", 9, 14))
+    books.extend(20, {"pod": accounts.Server("ml/chat", 1000)})
+    assert accounts.Booking("ml/chat", "research", 5 * accounts.GPU_SECOND) in books.book(20)
