@@ -211,7 +211,7 @@ def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path,
         assert "go before it" not in message(town, "gang-x")
         pod(town, "later-0", 1, 2)
         await asyncio.sleep(60)
-        assert "nodes are kept for it after 3 days of waiting" in message(town, "gang-x")
+        assert "nodes are kept for it after 5 h of waiting" in message(town, "gang-x")
 
     scenarios.run(tmp_path, monkeypatch, play, queue="quick")
 
