@@ -68,11 +68,12 @@ def deadline(
     return submitted + min(bounds.longest_s, bounds.stretch * UNKNOWN_S * _gpus(gang))
 
 
-def priority_deadline(
-    submitted: float, gang: gangs.Gang, guessed_s: float | None, config: queue_config.QueueConfig
-) -> float:
-    """Return when lower priorities stop overtaking a gang that has no run time of its own, by the run times of other gangs."""
-    return deadline(submitted, gang, guessed_s or UNKNOWN_S, config)
+def priority_deadline(submitted: float, gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
+    """Return when lower priorities stop overtaking a gang that has no run time of its own.
+
+    Not by the run times of other gangs: the next leader knows more of them, and would come to another time.
+    """
+    return deadline(submitted, gang, UNKNOWN_S, config)
 
 
 def bounds_of(config: queue_config.QueueConfig) -> Bounds:

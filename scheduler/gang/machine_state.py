@@ -700,10 +700,8 @@ class MachineState:
         """Queue a gang; its reason to wait is given at the end of the event."""
         entry = self.queue.add(gang, number, now, *self.deadline(gang, now))
         if self.config.mode == "quick" and not self.lasts_s.get(gang.name, self.expected_s(gang)):
-            submitted, guessed_s = self.submitted[gang.name], self.runs.expected_s(gang)
-            self.queue.set_priority_deadline(
-                entry, deadlines.priority_deadline(submitted, gang, guessed_s, self.config)
-            )
+            against_lower = deadlines.priority_deadline(self.submitted[gang.name], gang, self.config)
+            self.queue.set_priority_deadline(entry, against_lower)
         if self.foreign.waiting or self.reservations.may_favour(entry.key):
             entry.shape.blocked = False  # its like may have been refused only for being behind
         self._queued.append(gang.name)
