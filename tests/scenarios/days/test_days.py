@@ -263,24 +263,27 @@ async def test_a_new_scheduler_lets_no_gang_grow_into_what_a_more_important_one_
 async def test_a_gang_that_is_due_keeps_its_nodes_under_a_new_scheduler(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By what is known at the restart it would not be due, and an older gang that is due later fits there."""
+    """By what is known at the restart it would not be due, and an older gang that is due later fits there.
+
+    The sweeps are of one template: the first is brief, and the second runs long.
+    """
     towns.quiet_scheduler(monkeypatch)
     async with days.lived_in(tmp_path, "hgx-h100=2", {"queue": "quick"}) as town:
-        for name, gpus in ("runs", 8), ("brief", 4), ("long", 4), ("older", 8):
+        for name, gpus in ("runs", 8), ("sweep-1", 4), ("sweep-2", 4), ("older", 8):
             town.submit(Gang(name, "job", 1, gpus))
             await asyncio.sleep(10)
-        town.end("brief")
+        town.end("sweep-1")
         await asyncio.sleep(30)
-        town.submit(Gang("wide", "job", 2, 8))
+        town.submit(Gang("sweep-3", "job", 2, 8))
         await asyncio.sleep(1500)
-        town.end("long")
+        town.end("sweep-2")
         await asyncio.sleep(100)
         for _ in range(2):
-            assert truths.keeper(town) == "job-wide"
+            assert truths.keeper(town) == "job-sweep-3"
             await town.restart()
             await asyncio.sleep(30)
             assert truths.gated(town.pods("older")[0])
-        assert truths.keeper(town) == "job-wide"
+        assert truths.keeper(town) == "job-sweep-3"
 
 
 @pytest.mark.parametrize("least", [0, 1])
