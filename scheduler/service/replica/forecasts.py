@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 import structlog
@@ -46,8 +46,8 @@ class Forecasts(observers.Listener):
     _recorded : dict of gang to (Expected or None, float)
         What its last Event has, and when that was; None once that is taken back.
     _news : int
-        Counts the events that were not `ROUTINE`.
-    _inputs : hashable
+        Counts the events that outdate a forecast at once.
+    _inputs : object
         What the last forecast rested on.
     _expires, _affordable_at : float
         When the time alone outdates it, and from when `IDLE_SHARE` allows another for that reason.
@@ -61,7 +61,7 @@ class Forecasts(observers.Listener):
     _recorded: dict[str, tuple[start_times.Expected | None, float]] = field(default_factory=dict)
 
     _news: int = field(default=0, init=False)
-    _inputs: Hashable = field(default=None, init=False)
+    _inputs: object = field(default=None, init=False)
     _expires: float = field(default=0.0, init=False)
     _affordable_at: float = field(default=0.0, init=False)
 
@@ -74,6 +74,8 @@ class Forecasts(observers.Listener):
         """Learn which gangs come, for how long they run, and whether they start when it was said."""
         self.past.decided(event, follows, self.loop.machine.now)
         self.earlier.decided(event, follows, self.loop.machine.now)
+        if not follows and isinstance(event, events.GangChanged):
+            return  # each look at a gang sends one; `_present_inputs` has what gangs request
         if follows or not isinstance(event, ROUTINE):
             self._news += 1
         else:  # the CPU and memory that such pods take may matter in the end
@@ -103,15 +105,19 @@ class Forecasts(observers.Listener):
         self._expires = min((self._expires, *(start.median for start in self.loop.expected.values())))
         self._affordable_at = began + (self.loop.clock() - began) / IDLE_SHARE
 
-    def _present_inputs(self) -> Hashable:
+    def _present_inputs(self) -> object:
         """Return a value that changes with what a forecast rests on, but for the time."""
         machine = self.loop.machine
         if not machine.queue.waiting:
             return ()
-        waiting = [name for name, entry in machine.queue.waiting.items() if self._still_waits(name, entry.number)]
+        waiting = {
+            name: (entry.gang, entry.absent, self._still_waits(name, entry.number))
+            for name, entry in machine.queue.waiting.items()
+        }
         leaving = [holder for holder in self._leaving() if (grant := machine.foreign.taken(holder)) and grant.mask]
         free = int(machine.snapshot.gpu_free.sum())
-        return self._news, free, frozenset(waiting), frozenset(self._ending()), frozenset(leaving)
+        running = [holding.gang for holding in machine.held]
+        return self._news, free, waiting, running, frozenset(self._ending()), frozenset(leaving)
 
     async def renew(self) -> None:
         """Forecast once."""

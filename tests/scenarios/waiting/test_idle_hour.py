@@ -12,6 +12,7 @@ from scheduler.forecast import start_times
 from scheduler.gang import events
 from scheduler.kueue import check_controller
 from scheduler.lifecycle.holds import unknown_schedulers
+from scheduler.model import names
 from scheduler.service.loop import control_loop
 from scheduler.service.replica import forecast_workers, forecasts, lost_records
 from scheduler.snapshot import snapshots
@@ -97,6 +98,23 @@ def test_a_pod_of_others_needs_a_forecast_at_once_only_if_it_has_gpus(gpus, tmp_
             assert work["forecasts"] == gpus
             await asyncio.sleep(HOUR_S)
             assert work["forecasts"] == 1
+
+    clocks.run(live_through(), monkeypatch)
+
+
+@pytest.mark.parametrize("gang", ["runs", "second"])
+@pytest.mark.parametrize("key", ["example.com/note", names.EXPECTED_S])
+def test_a_change_to_a_gang_needs_a_forecast_only_if_it_matters(gang, key, tmp_path, monkeypatch, work):
+    async def live_through():
+        async with full_town(tmp_path, work, expected_seconds="36000") as town:
+            for rank in range(2):
+                town.patch("pods", f"{gang}-{rank}", {"metadata": {"annotations": {key: "600"}}})
+            loop = town.home.scheduler.loop
+            loop.known.gangs.mark_all()
+            loop.known.wake.set()
+            for seconds in (2 * forecasts.REST_S, HOUR_S):
+                await asyncio.sleep(seconds)
+                assert work["turns"] and work["forecasts"] == (key == names.EXPECTED_S)
 
     clocks.run(live_through(), monkeypatch)
 
