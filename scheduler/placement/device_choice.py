@@ -11,7 +11,7 @@ import numpy as np
 from scheduler.model import devices, requests
 from scheduler.placement import scoring_policies
 from scheduler.placement.feasibility import device_capacity, matchings, partitions
-from scheduler.snapshot import demands, shapes, snapshots
+from scheduler.snapshot import demands, shapes, snapshots, subsets
 
 Cut = tuple[tuple[int, tuple[int, ...]], ...]
 """For every pod in rank order its GPU mask and its ring order; () stands for ascending order."""
@@ -104,7 +104,6 @@ def grants_of_role(
     return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
 
 
-@lru_cache(maxsize=1 << 16)
 def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
     """Divide the GPUs of the mask `free` among `count` pods of `gpus` each.
 
@@ -115,21 +114,26 @@ def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring
     the ring of the whole gives the order; (3) the pods in the order in which that ring meets them first, so that
     consecutive ranks are neighbours.
     """
+    return _cut(shape.tables, gpus, count, free, rule)
+
+
+@lru_cache(maxsize=1 << 16)  # not by the shape, which is another object whenever its first node changes
+def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
     if free.bit_count() < gpus * count:
         raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
     if rule == "first-fit":
         return tuple((mask, ()) for mask in _lowest(free, gpus, count))
-    together = shape.best(gpus * count, free)
-    ring = shape.ring(together)
+    together = tables.best_of(gpus * count, free)
+    ring = tables.ring(together)
     if gpus == 1:
         return tuple((1 << index, ()) for index in ring)
     masks = []
     for _ in range(count):
-        masks.append(shape.best(gpus, together))
+        masks.append(tables.best_of(gpus, together))
         together ^= masks[-1]
     place = {index: turn for turn, index in enumerate(ring)}
     masks.sort(key=lambda mask: min(place[i] for i in ring if mask >> i & 1))
-    return tuple((mask, _order(shape, mask)) for mask in masks)
+    return tuple((mask, _order(tables, mask)) for mask in masks)
 
 
 def union(shape: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule) -> int:
@@ -143,9 +147,9 @@ def _lowest(free: int, gpus: int, count: int) -> list[int]:
     return [sum(1 << i for i in indices[p * gpus : (p + 1) * gpus]) for p in range(count)]
 
 
-def _order(shape: shapes.NodeShape, mask: int) -> tuple[int, ...]:
+def _order(tables: subsets.Subsets, mask: int) -> tuple[int, ...]:
     """Return the ring order of a mask, () if it is the ascending one."""
-    ring = shape.ring(mask)
+    ring = tables.ring(mask)
     return () if list(ring) == sorted(ring) else ring
 
 
@@ -198,7 +202,7 @@ def _matched(
     if matched is None:
         raise snapshots.InvariantError(f"node {node} has no GPUs left for the parts of {count} pods")
     masks = [_mask_of(1 << g for g in gpus) for gpus in matched]
-    return [(mask, _order(shape, mask) if whole else ()) for mask in masks]
+    return [(mask, _order(shape.tables, mask) if whole else ()) for mask in masks]
 
 
 def _partitioned(

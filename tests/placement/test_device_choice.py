@@ -167,3 +167,9 @@ def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, n
                 fleets.numa(machine), rule, grant.gpus, near
             )
             snapshot.take(grant)
+
+
+def test_the_cuts_of_a_node_that_has_gone_serve_its_successor() -> None:
+    """Else the cache would keep each replaced machine."""
+    first, second = (device_choice.cut(shape("dgx-1v"), 2, 3, 0xFF, "best-subset") for _ in range(2))
+    assert first is second
