@@ -344,6 +344,8 @@ class Ledger:
         tokens = min(float(self.burst), tokens + (now - since) / self.refill_s)
         enough = tokens >= 1.0
         _remember(self._rates, subject, (tokens - enough, now))
+        while next(iter(self._rates.values()))[1] < now - self.burst * self.refill_s:  # full again, like a new one
+            self._rates.popitem(last=False)
         return enough
 
 

@@ -61,6 +61,17 @@ def test_one_talkative_object_does_not_silence_others() -> None:
     assert ledger.record(GANG, WAITING, "later", 10) and not ledger.record(GANG, WAITING, "again", 11)
 
 
+def test_the_rate_of_an_object_is_kept_only_until_its_burst_is_restored() -> None:
+    ledger = kubernetes_events.Ledger(burst=3, refill_s=10)
+
+    def burst(now: float) -> int:
+        ledger.record(gang(int(now) + 2), WAITING, "no room", now)
+        return sum(ledger.record(GANG, WAITING, f"lacks {index} at {now}", now) is not None for index in range(5))
+
+    assert [burst(now) for now in (0, 29, 60)] == [3, 2, 3]
+    assert len(ledger._rates) == 2
+
+
 def test_memory_is_bounded() -> None:
     ledger = kubernetes_events.Ledger()
     for index in range(kubernetes_events.REMEMBERED + 100):
