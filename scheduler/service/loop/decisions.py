@@ -113,10 +113,11 @@ class Decisions(context.Context):
         if asked is None or not created or created >= self.places.began:
             return queued_s
         queued_s = queued_s if queued_s < math.inf else queue_places.by_age_s(created)
+        wall_s = self.epoch_s + now
         if config.mode == "quick":
             lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
-            return deadlines.deadline(queued_s, asked, lasts_s, config) - time.time()
-        return queued_s + config.patience_s - time.time() if config.patience_s else queued_s
+            return deadlines.deadline(queued_s, asked, lasts_s, config) - wall_s
+        return queued_s + config.patience_s - wall_s if config.patience_s else queued_s
 
     def decide(self, event: events.Event, now: float) -> None:
         """Let the machine decide, and have its effects carried out."""
