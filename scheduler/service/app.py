@@ -28,7 +28,7 @@ from scheduler.service import explanation
 from scheduler.service.config import Config
 from scheduler.service.loop import control_loop
 from scheduler.service.metrics import meters as metering
-from scheduler.service.replica import certificates, elections, extender_answers, memory_uses, servers, terms, trimming
+from scheduler.service.replica import certificates, elections, extender_answers, memory_uses, servers, terms
 from scheduler.service.tracing import context, startup
 from scheduler.web.extender_api import extenders
 from scheduler.writer import fenced_client, lease, observers
@@ -196,7 +196,7 @@ async def main(config: Config) -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, running.cancel)
         log.info("starting", identity=identity, server=api.server, pid=os.getpid())
-        trimmer = asyncio.create_task(trimming.trim_regularly(), name="trimming")
+        releasing = asyncio.create_task(heap.release_regularly(), name="heap")
         with contextlib.suppress(asyncio.CancelledError):
             await running
-        trimmer.cancel()
+        releasing.cancel()

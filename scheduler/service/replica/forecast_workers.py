@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, BinaryIO
 
+from scheduler.common import heap
 from scheduler.forecast import past_gangs, start_times
 from scheduler.gang import decision_machine
 from scheduler.model import nodes
@@ -144,10 +145,11 @@ def main() -> None:
     questions, answers = sys.stdin.buffer, sys.stdout.buffer
     while True:
         SENT.topology = _read(questions) or SENT.topology
-        machine, past = _read(questions)
-        content = _written(looked(machine, past))
+        content = _written(looked(*_read(questions)))
         answers.write(len(content).to_bytes(HEAD) + content)
         answers.flush()
+        heap.settle()  # nobody waits for this process now, and its futures are all garbage
+        heap.trim()
 
 
 def looked(machine: decision_machine.Machine, past: past_gangs.PastGangs) -> Expectations:
