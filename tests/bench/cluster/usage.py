@@ -1,6 +1,8 @@
 """Processor time and memory of programs, each with all processes that it has started."""
 
 import contextlib
+from collections.abc import Iterator
+from typing import Any
 
 import psutil
 
@@ -19,21 +21,18 @@ def cpu_s(part: process.Process) -> float:
 
 def memory_mib(part: process.Process) -> float:
     """Return the resident memory now."""
-    total = 0
-    for member in _family(part):
-        with contextlib.suppress(psutil.NoSuchProcess):
-            total += member.memory_info().rss
-    return total / 2**20
+    return sum(memory.rss for memory in _memories(part)) / 2**20
 
 
 def anonymous_mib(part: process.Process) -> float:
     """Return the resident memory without the pages of files, which the kernel may drop at any time."""
-    total = 0
+    return sum(memory.rss - memory.shared for memory in _memories(part)) / 2**20
+
+
+def _memories(part: process.Process) -> Iterator[Any]:
     for member in _family(part):
         with contextlib.suppress(psutil.NoSuchProcess):
-            memory = member.memory_info()
-            total += memory.rss - memory.shared
-    return total / 2**20
+            yield member.memory_info()
 
 
 def _family(part: process.Process) -> list[psutil.Process]:
