@@ -3,6 +3,7 @@
 A set of GPUs is a bit mask, a question about it an array look-up.
 """
 
+from collections.abc import Callable
 from functools import cached_property, lru_cache
 
 import numpy as np
@@ -42,6 +43,10 @@ class Subsets:
         self._rings: dict[int, tuple[int, ...]] = {}
         self._nics: dict[tuple[int, int, int], int] = {}
         self._nic_bandwidths: dict[int, int] = {}
+
+    def __reduce__(self) -> tuple[Callable[[wiring.Wiring], "Subsets"], tuple[wiring.Wiring]]:
+        """Have another process share its own tables too: caches go by their identity."""
+        return subsets, (self.wires,)
 
     @cached_property
     def sizes(self) -> Ints:

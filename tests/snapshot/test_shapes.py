@@ -1,5 +1,6 @@
 """Best subsets of GPUs agree with brute force over permutations, and with what is known of real machines."""
 
+import pickle
 import time
 from dataclasses import replace
 from itertools import combinations, permutations
@@ -299,3 +300,9 @@ def _seconds_to_build(machine: nodes.NodeTopology) -> float:
 def test_no_dense_table_is_built_for_sixteen_gpus() -> None:
     with pytest.raises(ValueError, match="no dense table for 16 GPUs, only up to 8"):
         _ = known("dgx-2").best_table
+
+
+def test_a_shape_that_is_sent_again_and_again_has_the_same_tables() -> None:
+    """Else the caches of the forecast process would keep a copy for each fleet."""
+    sent = pickle.dumps(known("dgx-1v"))
+    assert pickle.loads(sent).tables is pickle.loads(sent).tables
