@@ -17,7 +17,7 @@ RELEASE_S = 30.0
 """Between two times that free memory is returned."""
 
 SHORT_S = 0.05
-"""A collection that takes so long is repeated each time. One that takes n times as long is repeated n² times as rarely."""
+"""A full collection of this length runs every `RELEASE_S`. One that takes n times as long waits n² times as long."""
 
 
 def collect_seldom() -> None:
@@ -61,7 +61,9 @@ async def release_regularly() -> None:
     due = 0.0
     while True:
         await asyncio.sleep(RELEASE_S)
-        if time.monotonic() >= due:
+        if time.monotonic() < due:
+            gc.collect(generation=1)  # short in any cluster: `THRESHOLDS` limit the young objects
+        else:
             began = time.thread_time()
             gc.collect()
             due = time.monotonic() + RELEASE_S * ((time.thread_time() - began) / SHORT_S) ** 2

@@ -81,7 +81,7 @@ def test_old_garbage_is_freed_though_objects_have_not_become_more(monkeypatch):
 def test_long_collections_are_rare(pause_s, collections, monkeypatch):
     pauses = []
     with monkeypatch.context() as patched:
-        patched.setattr(gc, "collect", lambda: pauses.append(pause_s))
+        patched.setattr(gc, "collect", lambda generation=2: generation == 2 and pauses.append(pause_s))
         patched.setattr(time, "thread_time", lambda: sum(pauses))
         clocks.run(released_for(3601), patched)
     assert len(pauses) == pytest.approx(collections, rel=0.1)
