@@ -1,11 +1,13 @@
 """What a leader decided about each gang lately, for people who ask why; kept in memory, bounded."""
 
 import datetime
+import functools
 import itertools
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from scheduler.gang import effects, events
 from scheduler.messages import gang_messages, refusal_messages
@@ -87,7 +89,7 @@ class History(observers.Listener):
         last = self._entries[timeline.key][-1].what
         if last == effects.Wait.__name__ and not timeline.workload.members:
             return  # it never had a pod: Kueue asks again for it
-        self._ended[timeline.key] = replace(timeline.workload, members=())
+        self._ended[timeline.key] = _remains(timeline.workload)
         if last != effects.Evict.__name__:
             self._note(timeline.key, Entry(self.now(), "Ended", _after(timeline)))
 
@@ -97,6 +99,18 @@ class History(observers.Listener):
         if len(self._entries) > GANGS:
             oldest, _ = self._entries.popitem(last=False)
             self._ended.pop(oldest, None)
+
+
+def _remains(workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
+    """Return what is kept of a gang that has ended. Most gangs request the same as others, and then share their roles."""
+    gang = workload.gang and replace(workload.gang, roles=_shared(workload.gang.roles))
+    return replace(workload, gang=gang, members=(), of_jobs=_shared(workload.of_jobs))
+
+
+@functools.lru_cache(maxsize=256)
+def _shared(value: Hashable) -> Any:
+    """Return the first of equal values."""
+    return value
 
 
 def _after(timeline: timelines.Timeline) -> str:

@@ -7,6 +7,7 @@ left out is counted.
 import collections
 import enum
 import hashlib
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -304,12 +305,12 @@ class Series:
 
 
 class Ledger:
-    """What was recorded, and how often."""
+    """What was recorded, and how often. A series is kept by its digest: subjects and notes would take megabytes."""
 
     def __init__(self, window_s: float = WINDOW_S, burst: int = BURST, refill_s: float = REFILL_S) -> None:
         self.window_s, self.burst, self.refill_s = window_s, burst, refill_s
         self.dropped = 0
-        self._series: collections.OrderedDict[tuple[Subject, Reason, str], Series] = collections.OrderedDict()
+        self._series: collections.OrderedDict[bytes, tuple[float, float, int]] = collections.OrderedDict()
         self._rates: collections.OrderedDict[Subject, tuple[float, float]] = collections.OrderedDict()
 
     def record(self, subject: Subject, reason: Reason, note: str, now: float) -> Series | None:
@@ -317,26 +318,23 @@ class Ledger:
 
         A series is written when its count reaches a power of two, so a loop of equal words costs few writes.
         """
-        key = (subject, reason, _cut(note))
-        before = self._series.get(key)
-        if before is None or now - before.last > self.window_s:
-            return self._new(key, now)
-        series = Series(before.name, *key, before.first, now, before.count + 1)
-        _remember(self._series, key, series)
-        return series if series.count & (series.count - 1) == 0 else None
+        note = _cut(note)
+        key = _digest(subject, reason, note)
+        first, last, count = self._series.get(key, (now, -math.inf, 0))
+        if now - last > self.window_s:
+            if not self._affordable(subject, now):
+                self.dropped += 1
+                return None
+            first, count = now, 0
+        count += 1
+        _remember(self._series, key, (first, now, count))
+        if count & (count - 1):
+            return None
+        return Series(_name(subject, reason, note, first), subject, reason, note, first, now, count)
 
     def forget(self, series: Series) -> None:
         """Forget a series whose Event could not be written, so that the next Event starts a new one."""
-        self._series.pop((series.subject, series.reason, series.note), None)
-
-    def _new(self, key: tuple[Subject, Reason, str], now: float) -> Series | None:
-        subject = key[0]
-        if not self._affordable(subject, now):
-            self.dropped += 1
-            return None
-        series = Series(_name(*key, now), *key, now, now)
-        _remember(self._series, key, series)
-        return series
+        self._series.pop(_digest(series.subject, series.reason, series.note), None)
 
     def _affordable(self, subject: Subject, now: float) -> bool:
         """Take one token of the subject's bucket, if there is one."""
@@ -360,6 +358,11 @@ def _cut(note: str) -> str:
     """Shorten a note to what the API takes, at the border of a character."""
     whole = note.encode()
     return note if len(whole) <= NOTE_BYTES else whole[: NOTE_BYTES - 3].decode(errors="ignore") + "..."
+
+
+def _digest(subject: Subject, reason: Reason, note: str) -> bytes:
+    text = "\0".join((*subject.reference.values(), reason.word, note))
+    return hashlib.blake2b(text.encode(), digest_size=15).digest()
 
 
 def _name(subject: Subject, reason: Reason, note: str, now: float) -> str:

@@ -72,6 +72,15 @@ def test_the_rate_of_an_object_is_kept_only_until_its_burst_is_restored() -> Non
     assert len(ledger._rates) == 2
 
 
+def test_an_event_that_was_not_written_is_begun_anew() -> None:
+    ledger = kubernetes_events.Ledger()
+    lost = ledger.record(GANG, WAITING, "ä" * 2000, 0)
+    assert lost
+    ledger.forget(lost)
+    again = ledger.record(GANG, WAITING, "ä" * 2000, 1)
+    assert again and again.count == 1 and again.name != lost.name
+
+
 def test_memory_is_bounded() -> None:
     ledger = kubernetes_events.Ledger()
     for index in range(kubernetes_events.REMEMBERED + 100):
