@@ -8,6 +8,8 @@ from typing import Any
 
 Keys = tuple[str, ...]
 STATUS = frozenset({"status"})
+DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
+"""The storage whose changes alter which kinds are served."""
 
 
 @dataclass(frozen=True, slots=True)

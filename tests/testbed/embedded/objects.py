@@ -129,7 +129,7 @@ class Objects:
                 default_requests(obj["spec"])
             case "resourceclaimtemplates.resource.k8s.io":
                 default_requests(obj["spec"].get("spec") or {})
-            case "customresourcedefinitions.apiextensions.k8s.io":
+            case kinds.DEFINITIONS:
                 names = obj["spec"]["names"]
                 names.setdefault("singular", names["kind"].lower())
                 names.setdefault("listKind", names["kind"] + "List")

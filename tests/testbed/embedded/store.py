@@ -30,6 +30,23 @@ class Gone(Exception):
     """The version asked for is older than the oldest that is kept."""
 
 
+class News(asyncio.Event):
+    """Set at each change of some collections, or of any if none is named.
+
+    `passed` is the last version that came while it was clear, and so was of another collection.
+    """
+
+    def __init__(self, storages: tuple[str, ...]) -> None:
+        super().__init__()
+        self.storages, self.passed = storages, 0
+
+    def tell(self, change: Change) -> None:
+        if not self.storages or change.storage in self.storages:
+            self.set()
+        elif not self.is_set():
+            self.passed = change.version
+
+
 class Store:
     """Collections by storage name, each by namespace and name."""
 
@@ -38,7 +55,7 @@ class Store:
         self.floor = FIRST  # changes up to this version are forgotten
         self.objects: dict[str, dict[Key, JsonDict]] = {}
         self.log: list[Change] = []
-        self._news: set[asyncio.Event] = set()
+        self._news: set[News] = set()
 
     def get(self, storage: str, namespace: str, name: str) -> JsonDict | None:
         return self.objects.get(storage, {}).get((namespace, name))
@@ -69,8 +86,8 @@ class Store:
 
     def _publish(self, change: Change) -> None:
         self.log.append(change)
-        for waiting in self._news:
-            waiting.set()
+        for news in self._news:
+            news.tell(change)
 
     def compact(self, keep: int = 0) -> None:
         """Forget all but the last `keep` changes: watches and pages from before them get 410."""
@@ -100,11 +117,11 @@ class Store:
                     objects[change.key] = change.before
         return objects
 
-    def listen(self) -> asyncio.Event:
-        """Return an event that is set at each change, until `deafen`."""
-        news = asyncio.Event()
+    def listen(self, *storages: str) -> News:
+        """Return an event that is told of each change, until `deafen`."""
+        news = News(storages)
         self._news.add(news)
         return news
 
-    def deafen(self, news: asyncio.Event) -> None:
+    def deafen(self, news: News) -> None:
         self._news.discard(news)

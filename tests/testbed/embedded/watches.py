@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.testbed.embedded import failure, objects, pages
+from tests.testbed.embedded import failure, kinds, objects, pages
 from tests.testbed.embedded.requests import selectors
 from tests.testbed.embedded.requests.paths import Target
 from tests.testbed.embedded.store import Change, Gone, Store
@@ -34,7 +34,8 @@ class Watch:
         self.bookmark_at = min(time.monotonic() + BOOKMARK_S, max(time.monotonic() + 0.1, self.ends - LAST_S))
 
     async def events(self) -> AsyncIterator[Event]:
-        news = self.store.listen()
+        news = self.store.listen(self.kind.storage, kinds.DEFINITIONS)
+        news.set()  # for the changes since the version that was asked for
         try:
             version = self.asked
             if self.initial or not version:
@@ -43,6 +44,7 @@ class Watch:
                     yield event
             while time.monotonic() < self.ends and self.served():
                 news.clear()
+                version = max(version, news.passed)  # a compaction does not end a watch that has missed nothing
                 try:
                     changes = self.store.since(version)
                 except Gone as error:
