@@ -20,6 +20,7 @@ import pytest
 from scheduler.common import heap
 from tests.failures import pytest_configure  # noqa: F401  a hook
 from tests.support.virtual_time import virtual_time  # noqa: F401  a fixture
+from tests.testbed.assumptions.control_planes import assumed  # noqa: F401  a fixture
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,
     cluster,

@@ -171,9 +171,9 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
     yield
     grouped = item.config.getoption("loadgroup", False) and isinstance(item, pytest.Function)
     if grouped and nextitem is not None and _groups(item) != _groups(nextitem):
-        known = item._fixtureinfo.name2fixturedefs  # pytest has no scope of its own for a group
-        for name in (name for name in (*CLUSTERS, *SITES) if name in known):
-            known[name][-1].finish(item._request)  # type: ignore[arg-type]  # it is named in errors only
+        known = item.session._fixturemanager._arg2fixturedefs  # pytest has no scope of its own for a group
+        for definition in (each for name in (*CLUSTERS, *SITES) for each in known.get(name, ())):
+            definition.finish(item._request)  # type: ignore[arg-type]  # it is named in errors only
 
 
 def _groups(item: pytest.Item) -> set[object]:

@@ -24,7 +24,6 @@ from scheduler.workloads import plans
 from scheduler.writer import pod_patch
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
-from tests.testbed.assumptions.conftest import assumed  # noqa: F401  a fixture
 from tests.testbed.controllers import manifests, webhooks
 from tests.web import given, reviews
 
@@ -70,7 +69,7 @@ async def applied(api: client.Client, loaded: list[JsonDict]) -> AsyncIterator[N
 
 
 @pytest.fixture
-async def here(assumed: clusters.Cluster) -> AsyncIterator[world.World]:  # noqa: F811
+async def here(assumed: clusters.Cluster) -> AsyncIterator[world.World]:
     async with await client.Client.connect(assumed.kubeconfig) as api, world.World.open(assumed, api) as opened:
         yield opened
 

@@ -19,7 +19,7 @@ from scheduler.web.extender_api import answers
 from tests.placement import fleets
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import kube_scheduler, world
-from tests.testbed.assumptions.conftest import NODES, assumed  # noqa: F401  a fixture
+from tests.testbed.assumptions.control_planes import NODES
 from tests.web import given
 
 
@@ -51,7 +51,7 @@ async def extended(home: clusters.Cluster, face: server.Routes) -> AsyncIterator
 
 
 @pytest.fixture
-async def live(assumed: clusters.Cluster) -> AsyncIterator[Live]:  # noqa: F811
+async def live(assumed: clusters.Cluster) -> AsyncIterator[Live]:
     built = {name: catalog.build("a100-pcie-pairs", name) for name in NODES}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     score = scorings.compile_scoring(policies.load("best-fit"), fleet)

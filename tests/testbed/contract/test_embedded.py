@@ -11,7 +11,7 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from tests.testbed import bodies, embedded, versions
 from tests.testbed.assumptions import world
-from tests.testbed.assumptions.conftest import NODES
+from tests.testbed.assumptions.control_planes import NODES
 from tests.testbed.assumptions.test_claims import (  # noqa: F401
     test_a_claim_of_a_template_goes_with_its_pod,
     test_a_gated_pod_gets_its_claim_from_the_template,

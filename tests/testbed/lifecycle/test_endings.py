@@ -28,6 +28,10 @@ import pytest
 def test_shared(cluster, number):
     print("used")
 
+@pytest.mark.xdist_group("a")
+def test_last_without_the_cluster():
+    print("unused")
+
 @pytest.mark.xdist_group("b")
 def test_other():
     print("other")
@@ -38,6 +42,6 @@ def test_a_cluster_ends_with_the_last_test_of_its_group(pytester: pytest.Pyteste
     pytester.makeconftest(FIXTURES)
     pytester.makepyfile(TESTS)
     ran = pytester.runpytest_inprocess("-s", "-q", "-p", "no:hypothesispytest", "-p", "no:asyncio", "-W", "ignore")
-    ran.assert_outcomes(passed=3)
-    words = [line.strip(".") for line in ran.outlines if line.strip(".") in ("used", "ended", "other")]
-    assert words == ["used", "used", "ended", "other"]
+    ran.assert_outcomes(passed=4)
+    expected = ["used", "used", "unused", "ended", "other"]
+    assert [line.strip(".") for line in ran.outlines if line.strip(".") in expected] == expected
