@@ -116,7 +116,7 @@ test-next: $(STAMP) ## the assumptions on the next Kubernetes too, which is buil
 
 nightly: $(STAMP) ## new random examples for every property (hours), all end-to-end tests, all kills
 	HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal -q -m "not testbed" --timeout 7200 tests
-	MUSTER_TESTBED_REQUIRED=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q --stage=nightly tests
+	MUSTER_TESTBED_REQUIRED=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q --stage=nightly -m "testbed and not installation" tests
 	$(MAKE) test-live test-install
 
 test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, and with each branch of the GPU driver

@@ -3,10 +3,11 @@
 ``pytest --stage=NAME`` runs the stages whose names begin so: ``--stage=quick`` is the pytest part of `make test`.
 """
 
+import collections
 import fnmatch
 import inspect
 import os
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ from tests.testbed import build, fixtures
 
 TESTS = Path(__file__).parent
 STAGES = ("quick-waiting", "quick-computing", "waiting", "computing", "testbed", "installation")
-"""Those of CI. The stage ``nightly`` has the tests of `NIGHTLY`."""
+"""Those of CI. The stage ``nightly`` has the tests of `NIGHTLY`, and the cases of `unsampled`."""
 COMPUTING = (
     *("architecture/", "bench/", "claims/", "cluster/", "forecast/", "gang/", "kueue/", "lifecycle/", "messages/"),
     *("model/", "node_rules/", "objects/", "placement/", "record/", "scenarios/", "simulator/", "snapshot/"),
@@ -46,8 +47,28 @@ NIGHTLY = (
     "driver/on_nodes/test_floor.py::test_slices_",
     "driver/on_nodes/test_limits.py::*[[]1.34",
     "driver/publish/test_first_fit_live.py::*[[]1.34",
+    # CI upgrades from the second release on real nodes, and from the first on a control plane.
+    "installation_on_nodes/test_upgrade.py::test_fifty_gangs_",
+    # Long runs and large loads, of code that shorter tests cover too.
+    "bench/test_bounds.py::test_gangs_wait_as_long_",
+    "driver/on_nodes/test_live.py::test_an_upgrade_under_a_storm_",
+    "service/replica/test_starvation.py::test_in_replays",
+    "service/replica/test_starvation.py::test_on_a_cluster_where_",
+    "simulator/queueing/test_queue_modes.py::test_logs_are_equal_under_any_hash_seed",
+    "simulator/queueing/test_queueing.py::test_mmck_",
+    "simulator/queueing/test_queueing.py::test_the_replay_itself_",
+    "simulator/test_workers.py::test_openb_table_",
 )
-"""Patterns for the beginning of a test's ID. Those that match and need a real cluster are left to `make nightly`."""
+"""Patterns for the beginning of a test's ID. Those that match are left to `make nightly`, unless they are quick."""
+SAMPLED = (
+    "driver/on_nodes/test_kill.py::test_killed_at_every_write_",
+    "driver/on_nodes/test_kill_points.py::test_killed_at_a_write_",
+    "driver/probe/test_optional_calls.py",
+    "writer/test_killed.py",
+    "writer/test_recovery.py",
+)
+"""Of these functions and of those that only compute, CI runs one case in `SAMPLE`. Quick tests run all their cases."""
+SAMPLE = 3
 EXTERNAL_FIXTURES = {"page", "traces"}
 
 
@@ -58,13 +79,27 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def stage_of(item: pytest.Item) -> str:
     """Return the stage of a test."""
     marks = {mark.name for mark in item.iter_markers()}
-    if "installation" in marks:
-        return "installation"
-    if "testbed" in marks:
-        is_nightly = any(fnmatch.fnmatchcase(item.nodeid, f"tests/{pattern}*") for pattern in NIGHTLY)
-        return "nightly" if is_nightly else "testbed"
     kind = "computing" if "computing" in marks else "waiting"
-    return kind if marks & {"slow", "external"} else f"quick-{kind}"
+    if not marks & {"slow", "external", "testbed", "installation"}:
+        return f"quick-{kind}"
+    if "unsampled" in marks or _matches(item, NIGHTLY):
+        return "nightly"
+    return "installation" if "installation" in marks else "testbed" if "testbed" in marks else kind
+
+
+def unsampled(items: Iterable[pytest.Item]) -> Iterator[pytest.Item]:
+    """Yield the cases that CI leaves out unless they are quick. The first of each function is never among them."""
+    seen: collections.Counter[str] = collections.Counter()
+    for item in items:
+        if _matches(item, SAMPLED) or any(mark.name == "computing" for mark in item.iter_markers()):
+            function = durations.function_of(item.nodeid)
+            if seen[function] % SAMPLE:
+                yield item
+            seen[function] += 1
+
+
+def _matches(item: pytest.Item, patterns: Iterable[str]) -> bool:
+    return any(fnmatch.fnmatchcase(item.nodeid, f"tests/{pattern}*") for pattern in patterns)
 
 
 def _only_computes(path: Path) -> bool:
@@ -91,6 +126,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def pytest_select_stage(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Deselect the tests of other stages, after every conftest has set its marks."""
     if stage := config.getoption("--stage"):
+        for item in unsampled(items):
+            item.add_marker(pytest.mark.unsampled)
         config.hook.pytest_deselected(items=[item for item in items if not stage_of(item).startswith(stage)])
         items[:] = [item for item in items if stage_of(item).startswith(stage)]
 

@@ -33,10 +33,20 @@ def test_marks_decide_the_stage(marks: str, stage: str) -> None:
         ("driver/on_nodes/test_limits.py::test[1.37]", "testbed", "testbed"),
         ("testbed/lifecycle/test_networks.py::test", "testbed", "nightly"),
         ("testbed/lifecycle/test_ports.py::test", "", "quick-waiting"),
+        ("installation_on_nodes/test_upgrade.py::test_fifty_gangs_outlive", "testbed installation", "nightly"),
+        ("test_any.py::test[1]", "slow unsampled", "nightly"),
+        ("test_any.py::test[1]", "unsampled", "quick-waiting"),
     ],
 )
-def test_only_listed_tests_with_a_cluster_are_left_to_the_night(name: str, marks: str, stage: str) -> None:
+def test_only_listed_tests_that_are_not_quick_are_left_to_the_night(name: str, marks: str, stage: str) -> None:
     assert stages.stage_of(item(name, marks)) == stage
+
+
+def test_ci_keeps_the_first_and_every_third_case_of_each_sampled_function() -> None:
+    functions = {"writer/test_killed.py::test": "slow", "test_any.py::test": "slow computing"}
+    items = [item(f"{name}[{case}]", marks) for case in range(4) for name, marks in functions.items()]
+    items += [item(f"test_other.py::test[{case}]", "slow") for case in range(2)]
+    assert list(stages.unsampled(items)) == items[2:6]
 
 
 def item(name: str, marks: str) -> types.SimpleNamespace:
@@ -57,7 +67,8 @@ def test_a_quick_test_gets_no_part_of_the_testbed() -> None:
 
 
 def test_the_listed_paths_exist() -> None:
-    names = (*stages.COMPUTING, *stages.REAL_TIME, *(pattern.partition("::")[0] for pattern in stages.NIGHTLY))
+    patterns = (*stages.NIGHTLY, *stages.SAMPLED)
+    names = (*stages.COMPUTING, *stages.REAL_TIME, *(pattern.partition("::")[0] for pattern in patterns))
     assert [name for name in names if not (stages.TESTS / name).exists()] == []
 
 
