@@ -1,4 +1,7 @@
-"""The functions that returned a part of a waiting gang's message. Each runs today's finder and words its causes."""
+"""Adapters for the released functions that each returned one part of a waiting gang's status message.
+
+Each adapter runs the current cause finder and formats its causes. It returns an empty string if no cause applies.
+"""
 
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from types import SimpleNamespace
@@ -27,11 +30,11 @@ UNKNOWN: dict[str, object] = {
     "reserved_until": {},
     "idle": {},
 }
-"""What a finder reads and a former function was not given."""
+"""Defaults for the `Wait` fields that the finders read and the released functions did not take."""
 
 
 def _found(finder: Any, *gang: Any, **given: Any) -> list[causes.Cause]:
-    """Run a finder on the part of a `Wait` that is given; with a gang, whatever the reason of the refusal is."""
+    """Run a cause finder on a partial `Wait`. Passing a gang skips the finder's check of the rejection reason."""
     return list((finder.__wrapped__ if gang else finder)(SimpleNamespace(**UNKNOWN | given), *gang))
 
 
@@ -40,59 +43,59 @@ def _text(finder: Any, *gang: Any, **given: Any) -> str:
 
 
 def holders_text(known: Any, machine: Any, gang: Any) -> str:
-    """Name the few GPUs that suit a gang, and the pods that have them."""
+    """Return a message that lists the few GPUs that match a gang's request, and the pods that use them."""
     return _text(device_holders.few_suitable, gang, known=known, machine=machine)
 
 
 def too_few(machine: Any, gang: Any) -> str:
-    """Say that the devices which the claims of a gang select could never hold it."""
+    """Return a message if the gang's claims select too few devices for the gang ever to fit."""
     return _text(device_holders.never_enough, gang, machine=machine)
 
 
 def claims_text(known: Any, machine: Any, gang: Any) -> str:
-    """Name the unused claims with GPUs that suit a gang."""
+    """Return a message that lists unused ResourceClaims holding GPUs that the gang could use."""
     return _text(device_holders.unused_claims, gang, known=known, machine=machine)
 
 
 def kept_text(machine: Any, gang: Any, kept_until: Mapping[str, float]) -> str:
-    """Name the gangs without pods that have GPUs which suit a gang."""
+    """Return a message that lists the gangs that have no pods but still reserve GPUs that this gang could use."""
     return _text(device_holders.reserved, gang, machine=machine, reserved_until=kept_until)
 
 
 def idle_text(machine: Any, gang: Any, idle: Mapping[str, Any]) -> str:
-    """Name the gangs that hold GPUs for missing pods."""
+    """Return a message that lists the gangs that reserve GPUs for their missing pods."""
     return _text(device_holders.reserved, gang, machine=machine, idle=idle)
 
 
 def ending_text(machine: Any, gang: Any) -> str:
-    """Say that an answer to Kueue counts terminating pods."""
+    """Return the note for Kueue's admission check that terminating pods still count as using their GPUs."""
     return _text(device_holders.reserved, gang, machine=machine, for_kueue=True)
 
 
 def companions_text(machine: Any, gang: Any, companions: Sequence[Any]) -> str:
-    """Name a member without devices on a node that has free GPUs for the gang."""
+    """Return a message if one of the gang's own pods without devices occupies a node whose free GPUs the gang needs."""
     return _text(device_holders.own_pods, gang, machine=machine, companions=companions)
 
 
 def drivers_text(known: Any, fleet: Any, workload: Any, refusal: Any) -> str:
-    """Say that drivers of Spark hold what executors lack."""
+    """Return a message if Spark driver pods use the resources that the waiting executors need."""
     compiled = SimpleNamespace(topology=fleet)
     return _text(operator_advice.idle_drivers, known=known, compiled=compiled, workload=workload, refusal=refusal)
 
 
 def rollout_text(known: Any, workload: Any) -> str:
-    """Say that older replicas of a LeaderWorkerSet have GPUs."""
+    """Return a message if older replicas of the same LeaderWorkerSet still use GPUs during a rollout."""
     return _text(operator_advice.older_replicas, None, known=known, workload=workload)
 
 
 def eviction_text(machine: Any, workload: Any, refusal: Any, objects: Any, ends_at: Callable[[str], float]) -> str:
-    """Name the gangs that stay although a gang needs their capacity."""
+    """Return a message that lists the running gangs that are not preempted although this gang needs their capacity."""
     given = {"machine": machine, "workload": workload, "refusal": refusal, "objects": objects, "cooldown_end": ends_at}
     return _text(eviction_advice.not_preempted, **given)
 
 
 def pod_rule_text(fleet: Any, workload: Any, refusal: Any, known: Any = None) -> str:
-    """Name the rules of a gang that its refusal comes from."""
+    """Return a message that lists the pod scheduling constraints that caused the gang's rejection."""
     compiled = SimpleNamespace(topology=fleet)
     return _text(
         pod_rule_advice.rules, known=known or world.World(known), compiled=compiled, workload=workload, refusal=refusal
@@ -100,40 +103,40 @@ def pod_rule_text(fleet: Any, workload: Any, refusal: Any, known: Any = None) ->
 
 
 def rounding(known: Any, workload: Any, refusal: Any) -> str:
-    """Say that a share is rounded up."""
+    """Return a message if the gang's request for a fraction of a GPU was rounded up."""
     return _text(share_advice.rounded_up, known=known, workload=workload, refusal=refusal)
 
 
 def silent_text(live: Any, topology: Any, gang: Any, refusal: Any) -> str:
-    """Name the nodes that a gang selects and that publish no GPUs."""
+    """Return a message that lists the nodes that the gang selects but that publish no GPUs."""
     known, compiled = SimpleNamespace(live=live), SimpleNamespace(topology=topology)
     return _text(silent_nodes.without_devices, gang, known=known, compiled=compiled, refusal=refusal)
 
 
 def empty_text(known: Any, machine: Any, gang: Any, refusal: Any, waiting: Container[str] = ()) -> str:
-    """Name the emptiest domains of a spread that holds a gang back."""
+    """Return a message that lists the emptiest domains of the topology spread constraint that blocks the gang."""
     return wording.suffix(filter(None, [empty_domains.emptiest(known, machine, gang, refusal, waiting)]))
 
 
 def pinned_text(machine: Any, gang: Any) -> str:
-    """Name the limit for each node that a pin adds to a spread."""
+    """Return a message about the per-node pod limit that results from pinning pods with a spread constraint to nodes."""
     return wording.suffix(filter(None, [empty_domains.pinned(machine, gang)]))
 
 
 def kept_nodes(machine: Any, refusal: Any) -> str:
-    """Say for whom nodes are reserved."""
+    """Return a message that names the waiting gang for which nodes are reserved."""
     found = _found(unavailable_nodes.reserved, machine=machine, refusal=refusal)
     return wording.suffix(cause for cause in found if cause.reason == "ReservedForGang")
 
 
 def kept_for_followers(machine: Any, refusal: Any) -> str:
-    """Name the gangs for whose followers nodes are reserved."""
+    """Return a message that names the running gangs for whose later stages nodes are reserved."""
     found = _found(unavailable_nodes.reserved, machine=machine, refusal=refusal)
     return wording.suffix(cause for cause in found if cause.reason == "ReservedForFollowers")
 
 
 def job_fields(known: Any, members: Any) -> Iterator[tuple[kubernetes_events.Subject, str]]:
-    """Yield each Job of some pods that lacks a field, with what to write."""
+    """Yield an Event subject and advice for each Job that owns one of the pods and lacks a recommended field."""
     for (namespace, _), pod in {(pod.namespace, pod.owner): pod for pod in members}.items():
         for owner, text in job_advice.lacking(known, [pod]):
             yield kubernetes_events.Subject.owner(namespace, owner), text

@@ -1,4 +1,4 @@
-"""Classes of release 0.1.0 whose many parameters became values: they take what they took. Constants that nothing here reads."""
+"""DRA driver classes with the constructor signatures of release 0.1.0, and released names that the driver no longer uses."""
 
 import errno
 import os
@@ -16,11 +16,11 @@ from dra_driver.probe import roots
 MEMORY_MIB = 64
 """Size of /dev/shm in containers that share a GPU through MPS, for all GPUs."""
 SOCKETS = ("run/nvidia-persistenced/socket", "run/nvidia-fabricmanager/socket")
-"""What containers received of the GPU driver's daemons."""
+"""Sockets of the NVIDIA daemons that earlier releases mounted into containers."""
 NVIDIA, DISPLAY = 0x10DE, 0x03
 """Vendor and class of GPUs on the PCI bus, as `dra_driver.probe.host` had them."""
 
-# By which `dra_driver.doctor_checks` read the configuration of container runtimes.
+# `dra_driver.doctor_checks` used these paths and patterns to read the container runtime's configuration.
 CONTAINERD_FILES = (
     "etc/containerd/config.toml",
     "var/lib/rancher/k3s/agent/etc/containerd/config.toml",
@@ -35,12 +35,12 @@ DOCKER = "docker://"
 
 
 def _named(names: str, given: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
-    """Return the arguments of a call by name."""
+    """Merge positional and keyword arguments into one dict. `names` lists the parameters, separated by spaces."""
     return dict(zip(names.split(), given, strict=False)) | named
 
 
 class Watcher(watcher.HealthWatcher):
-    """A `watcher.HealthWatcher`."""
+    """A `watcher.HealthWatcher` with the constructor signature of release 0.1.0."""
 
     def __init__(self, *given: Any, **named: Any) -> None:
         call = _named("probe machine listed times faults poll_s threads requests", given, named)
@@ -49,7 +49,7 @@ class Watcher(watcher.HealthWatcher):
 
 
 class Instance(instances.DriverInstance):
-    """An `instances.DriverInstance`."""
+    """An `instances.DriverInstance` with the constructor signature of release 0.1.0."""
 
     def __init__(self, *given: Any, **named: Any) -> None:
         call = _named("parts own boot_id health hooks sweep_s mend_s versions", given, named)
@@ -58,7 +58,7 @@ class Instance(instances.DriverInstance):
 
 
 class Scrape(scrape.Scraper):
-    """A `scrape.Scraper`."""
+    """A `scrape.Scraper` with the constructor signature of release 0.1.0."""
 
     def __init__(self, *given: Any, **named: Any) -> None:
         call = _named("devices found watching store kubelet tenants_of state registry_", given, named)
@@ -67,17 +67,14 @@ class Scrape(scrape.Scraper):
 
 
 def makes_compatible(files: host_files.HostFiles) -> bool:
-    """Return whether the toolkit on the host has the hook for images with a newer CUDA than the GPU driver's."""
+    """Return whether the host's NVIDIA Container Toolkit has the CUDA forward compatibility hook."""
     return host_files.COMPATIBILITY_HOOK in files.known_hooks()
 
 
 def inside(self: roots.Root, path: Path) -> Path:
-    """Return what a link leads to, as the host sees it: an absolute one begins at the root.
+    """Follow a symbolic link as the host would, resolving absolute targets against this root.
 
-    Raises
-    ------
-    OSError
-        The links lead to each other.
+    Raises `OSError` if the links form a loop.
     """
     for _ in range(driver_roots.MAX_LINKS):
         if not path.is_symlink():

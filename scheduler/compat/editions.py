@@ -1,4 +1,7 @@
-"""Names by which release f5088670 chose earlier editions of the queue's rules. All of them follow today's rules."""
+"""Names with which release f5088670 selected older versions (editions) of the queueing rules.
+
+The current rules always apply.
+"""
 
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,12 +24,12 @@ ADDED: dict[type, tuple[str, ...]] = {}
 
 
 def encode(value: object) -> bytes:
-    """Return a value as the decision log has it."""
+    """Encode a value as JSON in the format of the decision log."""
     return msgspec.json.encode(value)
 
 
 def _fixed(value: object) -> property:
-    """Return an attribute that always has one value."""
+    """Return a property that always reads as `value`, ignores writes, and emits a deprecation warning."""
 
     def read(owner: object, _: object = None) -> object:
         warnings.warn(f"{type(owner).__name__} has today's rules only", DeprecationWarning, stacklevel=3)
@@ -42,7 +45,7 @@ enabled = _fixed(True)
 def disliked(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> Iterator[soft_constraints.Names]:
-    """Yield the sets of domains that `soft_constraints.avoiding` closes to the first role of a gang."""
+    """Yield the sets of domains that `soft_constraints.avoiding` excludes for the first role of a gang."""
     first = gang.roles[0]
     for names in soft_constraints._by_role(replace(gang, roles=(first,), min_member=0), held, fleet):
         yield names[first.name]
@@ -56,9 +59,9 @@ def evened(
     first: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> placements.Placement:
-    """Move new pods out of domains with too many, one domain after the other; return `first` where that fails.
+    """Move a gang's new pods out of domains that exceed its spread constraint. Return the placement `first` on failure.
 
-    `spread_replacements.rebalance` has replaced it, but needs a scoring, which this call does not have.
+    `spread_replacements.rebalance` replaces this function, but needs a scoring policy, which this signature lacks.
     """
     answer, narrow = first, gang
     for _ in range(spread_replacements.MOVES + 1):

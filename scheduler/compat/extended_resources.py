@@ -1,4 +1,4 @@
-"""GPUs as an extended resource, as the releases read them; `scheduler.model.plugin_resources` does that today."""
+"""Released helpers for GPUs that are an extended resource. `scheduler.model.plugin_resources` replaces them."""
 
 from collections.abc import Mapping
 
@@ -11,7 +11,7 @@ PRODUCT_LABEL = "nvidia.com/gpu.product"
 """From GPU feature discovery; for nodes whose GPUs are an extended resource and not in ResourceSlices."""
 
 PARTS = "nvidia.com/mig-", "nvidia.com/gpu."
-"""Before the names of partitions and of time slices, which NVIDIA's device plugin gives out as resources of their own."""
+"""Prefixes of the resource names under which NVIDIA's device plugin advertises MIG partitions and time slices."""
 
 EXTENDED = f"{GPU_RESOURCE}:"
 
@@ -19,7 +19,7 @@ Labels = Mapping[str, str]
 
 
 def of_gpus(resource: str) -> bool:
-    """Return whether a device plugin gives out GPUs, or parts of them, under this name."""
+    """Return whether an extended resource name stands for NVIDIA GPUs, MIG partitions or time slices."""
     return resource == GPU_RESOURCE or resource.startswith(PARTS)
 
 
@@ -42,6 +42,6 @@ def machine(name: str, labels: Labels, count: int, prefix: str = "") -> nodes.No
 
 
 def plugged(own: Node) -> node_devices.NodeDevices:
-    """Return a node whose GPUs, if it has any, are an extended resource."""
+    """Build a node's device inventory from its `nvidia.com/gpu` extended resource."""
     count = dict(own.extended).get(GPU_RESOURCE, 0)
     return node_devices.NodeDevices(machine(own.name, dict(own.labels), count, EXTENDED))

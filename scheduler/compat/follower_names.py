@@ -1,4 +1,4 @@
-"""The releases had no `Gang.parents`: a follower's name was its leader's, a dot, and more."""
+"""Supports gangs without `Gang.parents`. Earlier releases named a dependent gang `<leader>.<suffix>` instead."""
 
 import functools
 from collections.abc import Callable
@@ -6,7 +6,7 @@ from typing import Any
 
 
 def accept_dotted_name(follows: Callable[[Any, str], bool]) -> Callable[[Any, str], bool]:
-    """Return a `Gang.follows` that goes by the name of a gang without parents."""
+    """Wrap `Gang.follows` so that a gang without `parents` follows a leader if its name starts with `<leader>.`."""
 
     @functools.wraps(follows)
     def call(self: Any, leader: str) -> bool:

@@ -32,7 +32,7 @@ def parse(text: str) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
 
 
 def is_path(target: str) -> bool:
-    """Return whether the right side of a row names another module, and not something in the row's own."""
+    """Return whether a row's target is a dotted path into another module, rather than a name in the same module."""
     return "." in target and not target.lstrip("_")[0].isupper()
 
 

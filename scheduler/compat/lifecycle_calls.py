@@ -1,4 +1,4 @@
-"""The classes and functions that did the work of the life cycle's steps. Each runs a step against a `Decisions`."""
+"""Adapters for the released life cycle classes and functions. Each runs the current step on a `Decisions` object."""
 
 import contextlib
 import inspect
@@ -35,11 +35,11 @@ from scheduler.service.loop import gang_updates, interpreter
 NOT_FOR_ROOM = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 
 COLLABORATORS = ("patience", "refused", "signs", "priorities", "foreign", "leads", "budgets")
-"""What the former classes were given, and a `Decisions` has itself today."""
+"""Dependencies that the released classes took as arguments, and that are now attributes of `Decisions`."""
 
 
 def _run(step: Callable[..., Any]) -> Any:
-    """Return a function that takes a `Decisions` and the arguments of a step, and carries out its actions."""
+    """Wrap a life cycle step in a function that runs it on a `Decisions` object and performs the actions that it yields."""
     signature = inspect.signature(step)
 
     def run(core: Any, *given: Any, **named: Any) -> Any:
@@ -51,7 +51,7 @@ def _run(step: Callable[..., Any]) -> Any:
 
 
 def _collaborators(former: Any) -> dict[str, Any]:
-    """Return those of a former object, and of the former objects that it was given."""
+    """Collect the `COLLABORATORS` attributes of an adapter object and of the adapters nested in it."""
     own = {name: getattr(former, name) for name in COLLABORATORS if hasattr(former, name)}
     for name in ("missing", "running", "adoptions"):
         own = (_collaborators(getattr(former, name)) if hasattr(former, name) else {}) | own
@@ -60,7 +60,7 @@ def _collaborators(former: Any) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def _lent(former: Any) -> Iterator[Any]:
-    """Yield the `Decisions` of a former object with that object's collaborators."""
+    """Yield an adapter's `Decisions` object, with its dependencies temporarily replaced by the adapter's own."""
     own, state = _collaborators(former), vars(former.core)
     before = {name: state[name] for name in own}
     state.update(own)
@@ -81,7 +81,7 @@ def _method(step: Callable[..., Any]) -> Any:
 
 
 def _apply(core: Any, gang: Any, workload: Any, now: float, *holds: Any) -> Any:
-    """Return a gang as some holds leave it."""
+    """Apply holds to a gang in order until one makes it wait, and return the updated workload."""
     for hold in holds:
         if verdict := hold(core, gang, workload, now):
             workload = verdict.workload
@@ -254,7 +254,7 @@ class InheritedClaims:
 
 
 class GangUpdates(gang_updates.GangSync):
-    """Gives its collaborators to the `Decisions` for good."""
+    """A `GangSync` with the released constructor, which permanently installs the given dependencies on `Decisions`."""
 
     core: Any
     usage: Any

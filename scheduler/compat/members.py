@@ -1,4 +1,4 @@
-"""Gives today's classes their former members, and today's functions their former parameters."""
+"""Adds released member names to current classes, and released parameter names to current functions."""
 
 import functools
 import importlib
@@ -11,13 +11,13 @@ from scheduler.compat import former_names, removed_parameters
 
 
 def resolve(path: str) -> Any:
-    """Return what ``package.module.name`` names."""
+    """Import and return the object at a dotted path such as ``package.module.name``."""
     module, _, name = path.rpartition(".")
     return getattr(importlib.import_module(module), name)
 
 
 def add_members(module: ModuleType, rows: Mapping[str, str]) -> None:
-    """Apply the rows ``Class.old``. They add to a class, and leave today's members as they are."""
+    """Add an alias or adapter to the module's classes for each ``Class.old`` row. Existing members are not changed."""
     for old, new in rows.items():
         if "(" in old or "." not in old:
             continue
@@ -35,7 +35,7 @@ def add_members(module: ModuleType, rows: Mapping[str, str]) -> None:
 
 
 def add_parameters(module: ModuleType, rows: Mapping[str, str]) -> None:
-    """Apply the rows ``function(old)``. Python has no way to do that but a wrapper around the function."""
+    """Wrap each function that has a ``function(old)`` row so that it accepts its former parameters."""
     functions: dict[str, dict[str, str]] = {}
     for old, new in rows.items():
         function, _, parameter = old.removesuffix(")").partition("(")

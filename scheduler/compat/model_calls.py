@@ -1,4 +1,4 @@
-"""What the releases offered of the model, and no program of Muster calls."""
+"""Released classes and functions of `scheduler.model` that Muster itself no longer uses."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ ACCELERATOR_CLASS = "accelerator.muster.dev"
 
 @dataclass(frozen=True, slots=True)
 class DeviceRequest:
-    """A number of equal devices.
+    """A request in a ResourceClaim for a number of identical devices.
 
     Attributes
     ----------
@@ -42,14 +42,14 @@ class DeviceRequest:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """Requests that are allocated together, of at most 32 devices."""
+    """A ResourceClaim: device requests that are allocated together, for at most 32 devices."""
 
     name: str
     requests: tuple[DeviceRequest, ...]
 
 
 def claims_of(pod: requests.PodRequest, name: str = "devices") -> tuple[Claim, ...]:
-    """Return the claims through which a pod asks for its devices: none, one, or several where 32 devices do not do.
+    """Return the ResourceClaims that request a pod's devices, split so that each has at most 32 devices.
 
     Examples
     --------
@@ -78,7 +78,7 @@ def allocations(
     accelerators: Sequence[int] = (),
     driver: str = DRIVER,
 ) -> tuple[Allocation, ...]:
-    """Return the rows that give a pod exactly the devices that it holds.
+    """Return the DRA allocation results that give a pod exactly the devices that it holds.
 
     Parameters
     ----------
@@ -123,7 +123,7 @@ def accelerator_request(kind: str) -> str:
 def _gpu_rows(
     machine: nodes.NodeTopology, held: Holding, share_ids: Sequence[str], driver: str
 ) -> Iterator[Allocation]:
-    """Yield the rows of whole and shared GPUs."""
+    """Yield an allocation result for each whole or shared GPU that a pod holds."""
     ids = iter(share_ids)
     for gpu in (machine.gpus[index] for index in held.gpus):
         share_id = next(ids, "") if gpu.divisible else ""
@@ -134,7 +134,7 @@ def _gpu_rows(
 
 
 def _requests(pod: requests.PodRequest) -> Iterator[DeviceRequest]:
-    """Yield what a pod asks for, kind by kind."""
+    """Yield a pod's device requests: GPUs, then NICs, then each kind of accelerator."""
     if pod.gpus:
         selectors = [f"device.attributes['{DRIVER}'].productName in {list(pod.gpu_models)}"] if pod.gpu_models else []
         if pod.mig:
@@ -150,7 +150,7 @@ def _requests(pod: requests.PodRequest) -> Iterator[DeviceRequest]:
 
 
 def common_domain(fabric: fabrics.Fabric, domains: Iterable[str]) -> str:
-    """Return the finest domain that holds all of `domains`; the root for none."""
+    """Return the smallest topology domain that contains all of `domains`, or the root if `domains` is empty."""
     paths = [fabric.path(domain) for domain in domains]
     common = fabric.root
     for steps in zip(*paths, strict=False):

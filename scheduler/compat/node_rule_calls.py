@@ -1,4 +1,4 @@
-"""The functions that were called in turn before the node rules had a registry, and the sets of gangs that were woken."""
+"""Adapters for the node filters and requeueing sets that releases offered before node rules had a registry."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -69,13 +69,13 @@ kept_on_devices = _constrain(shared_devices.SharedDevices())
 
 
 def attachment_requirements(pod: Pod, known: world.World) -> Iterator[Requirement]:
-    """Yield what `NodeVolumeLimits` requires, but for the drivers."""
+    """Yield a pod's node requirements from `NodeVolumeLimits`, except those for the presence of CSI drivers."""
     drivers = set(node_volume_limits.with_drivers(pod, known))
     return (each for each in node_volume_limits.NodeVolumeLimits().filter(pod, _context(known)) if each not in drivers)
 
 
 def volume_admission(pod: Pod, known: world.World) -> Admission:
-    """Return the nodes of a pod by the rules about volumes."""
+    """Return a pod's node constraints narrowed by all volume rules, and subscribe its gang to volume changes."""
     if not pod.mounts:
         return pod.nodes
     rules = storage_capacity.StorageCapacity(), local_disks.LocalDisks(), node_volume_limits.NodeVolumeLimits()
@@ -86,7 +86,7 @@ def volume_admission(pod: Pod, known: world.World) -> Admission:
 
 
 def narrowed_by_spread(pod: Pod, known: world.World, compiled: fleet.Compiled, plain: Pod | None = None) -> Pod:
-    """Return a pod with what `PodTopologySpread` requires."""
+    """Add the node requirements of `PodTopologySpread` to a pod. A bound or ungated pod is returned unchanged."""
     if pod.node or pod.released:
         return pod
     own = replace(pod, nodes=(plain or known.pod_of(pod.uid) or pod).nodes)
@@ -95,59 +95,53 @@ def narrowed_by_spread(pod: Pod, known: world.World, compiled: fleet.Compiled, p
 
 
 def served(seen: ObservedGang, known: world.World, members: Iterable[Pod] = ()) -> ObservedGang:
-    """Return a gang as `ServedPools` does; `members` stand in where it has none."""
+    """Apply the `ServedPools` rule to a gang, using `members` as its pods if it has none."""
     every = seen.members or tuple(Member(0, "", 0, pod) for pod in members)
     return replace(seen, gang=served_pools.ServedPools().constrain(replace(seen, members=every), _context(known)).gang)
 
 
 @dataclass(slots=True, eq=False)
 class LoosePods:
-    """The functions of `unpinned_pods` for one world."""
+    """Offers the functions of `unpinned_pods` as methods bound to one cluster cache."""
 
     known: world.World
 
     def is_led_by_claim(self, pod: Pod) -> bool:
-        """Do what `unpinned_pods.is_led_by_claim` does."""
         return unpinned_pods.is_led_by_claim(pod, self.known)
 
     def ruled(self, identity: Identity, pod: Pod) -> Pod:
-        """Do what `unpinned_pods.with_own_spread` does."""
         return unpinned_pods.with_own_spread(identity, pod, self.known)
 
 
 class Owned:
-    """Which published devices lack the ownership taint."""
+    """Finds published devices that lack Muster's ownership taint."""
 
     def missing(self, known: world.World) -> dict[str, tuple[str, ...]]:
-        """Return what `Fleet.unowned` does, sorted."""
         return dict(sorted(known.live.unowned().items()))
 
 
 def ruled(self: gang_views.GangView, seen: ObservedGang, compiled: fleet.Compiled) -> ObservedGang:
-    """Do what `registry.constrain` does."""
     return registry.constrain(seen, self.context(compiled))
 
 
 def foreseen(
     self: gang_views.GangView, seen: ObservedGang, compiled: fleet.Compiled, templates: Mapping[str, Pod]
 ) -> ObservedGang:
-    """Do what `registry.constrain_templates` does."""
     return registry.constrain_templates(seen, templates, self.context(compiled))
 
 
 def counted(self: gang_views.GangView, pod: Pod) -> Pod:
-    """Do what `registry.filter_nodes` does, without the topology spread, which needs the compiled fleet."""
+    """Apply the node filters to a pod, except topology spread, which needs the compiled fleet."""
     asked = registry.filter_nodes(replace(pod, spread=(), spreads_of_others=()), _context(self.known))
     return replace(pod, nodes=asked.nodes, resources=asked.resources)
 
 
 def fixed(self: gang_views.GangView, pod: Pod) -> bool:
-    """Do what `node_name.is_fixed` does."""
     return node_name.is_fixed(pod, self.known)
 
 
 def _on_view(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a function of `held_devices` as the method of the view that it was; 0.1.0 called a workload `found`."""
+    """Turn a function that takes the cluster cache into a `GangView` method, accepting `found` as an alias of `workload`."""
     return lambda self, *args, **kwargs: function(
         self.known, *args, **{"workload" if name == "found" else name: value for name, value in kwargs.items()}
     )
@@ -162,7 +156,6 @@ classes = _on_view(world.World.device_classes)
 
 
 def unwritten(self: gang_views.GangView, plan: plans.Plan, before: plans.Plan | None) -> bool:
-    """Do what `write_checks.unwritten` does."""
     return write_checks.unwritten(plan, before)
 
 
@@ -196,23 +189,22 @@ def _mark(index: gang_index.GangIndex, *topics: subscriptions.Topic) -> None:
 
 
 def mark_sensitive(self: gang_index.GangIndex, mounting: bool = True) -> None:
-    """Wake the gangs that depend on other pods, and with `mounting` those that depend on volumes."""
+    """Mark for reconciliation the gangs that depend on other pods and, if `mounting` is set, those that depend on volumes."""
     _mark(self, subscriptions.POD_TERMS, *([_VOLUMES] if mounting else []))
 
 
 def mark_mounting(self: gang_index.GangIndex) -> None:
-    """Wake the gangs that depend on volumes."""
+    """Mark for reconciliation the gangs that depend on volumes."""
     _mark(self, _VOLUMES)
 
 
 def mark_depending(self: gang_index.GangIndex, pod: Pod, namespace_labels: Mapping[str, str]) -> None:
-    """Wake the gangs that follow a pod by a term."""
+    """Mark for reconciliation the gangs with an affinity or spread term that matches the pod."""
     for gang in self.subscriptions.following(pod, namespace_labels):
         self.mark(gang)
 
 
 def depend(self: gang_index.GangIndex, gang: str, terms: Iterable[pod_terms.Term]) -> None:
-    """Do what `Subscriptions.add_terms` does."""
     self.subscriptions.add_terms(gang, terms)
 
 
@@ -222,5 +214,4 @@ def is_sensitive(self: gang_index.GangIndex, gang: str) -> bool:
 
 
 def settle(self: gang_index.GangIndex, gang: str) -> None:
-    """Do what `Subscriptions.remove` does."""
     self.subscriptions.remove(gang)

@@ -1,4 +1,4 @@
-"""The releases took a function for the parameter ``objects``, where there is an `outlines.Objects` today."""
+"""Lets callers pass a lookup function as ``objects``, as in earlier releases, instead of an `outlines.Objects`."""
 
 import functools
 import inspect
@@ -10,12 +10,12 @@ from scheduler.compat import members
 
 @functools.cache
 def _converter() -> Any:
-    """It imports the modules whose functions are wrapped, so it is not loaded before the first call."""
+    """Import `operator_calls.typed` on first use, because its module imports the modules that are being wrapped."""
     return members.resolve("scheduler.compat.operator_calls.typed")
 
 
 def accept_function(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a function that takes either."""
+    """Wrap a function so that its `objects` parameter accepts a lookup function as well as an `outlines.Objects`."""
     position = list(inspect.signature(function).parameters).index("objects")
 
     @functools.wraps(function)

@@ -1,4 +1,4 @@
-"""What the releases offered for operators before each was a class, and before `outlines.Objects` had methods."""
+"""Adapters for the released functions and tables that the operator classes and `outlines.Objects` replaced."""
 
 import re
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
@@ -41,14 +41,14 @@ Lookup = Callable[[str, str, str], Any]
 Reader = Callable[[Identity, Members, Any], tuple[outlines.GangOutline, ...]]
 _KNOWN = operators.registry()
 
-# The questions that were asked as kinds of objects.
+# Pseudo-kinds that callers passed to a lookup function to query data other than API objects.
 GRANTED, REVISIONS, NAMESPACE, SINGLE_POD = "Granted", "Revisions", "Namespace", "SinglePod"
 SHARED_GROUP, NAMED_GROUP, WATCHED, TENANT = "SharedGroup", "NamedGroup", "Watched", "Tenant"
 TIERS, KAI_TOPOLOGY = "Tiers", "KaiTopology"
 
 
 class _Function(outlines.Objects):
-    """Asks a lookup function. It never knew of pods, StatefulSets or Queues."""
+    """Implements `Objects` with a released lookup function, which cannot find pods, StatefulSets or Queues."""
 
     def __init__(self, find: Lookup) -> None:
         self._find = find
@@ -96,12 +96,12 @@ class _Function(outlines.Objects):
 
 
 def typed(objects: outlines.Objects | Lookup) -> outlines.Objects:
-    """Return a lookup function as `Objects`."""
+    """Wrap a lookup function in an `Objects`. An `Objects` is returned unchanged."""
     return objects if isinstance(objects, outlines.Objects) else _Function(objects)
 
 
 def look_up(self: outlines.Objects, kind: str, namespace: str, name: str) -> Any:
-    """Answer as a lookup function did."""
+    """Look up an API object or a pseudo-kind, and return the result in the format of the released lookup functions."""
 
     def tiers() -> JsonObject:
         layers = self.projected(koordinator.NETWORKS, "default") or ()
@@ -131,14 +131,14 @@ def look_up(self: outlines.Objects, kind: str, namespace: str, name: str) -> Any
 
 
 def view_object(self: gang_views.GangView, kind: str, namespace: str, name: str) -> Any:
-    """Return an object that describes gangs, or the answer to one of the other questions."""
+    """Look up a workload object or a pseudo-kind through a `GangView`, in the released format."""
     if kind == SINGLE_POD and (single := self.known.gangs.single(namespace, name)):
         return {"metadata": {"namespace": namespace, "name": single}}
     return look_up(self.objects, kind, namespace, name)
 
 
 def nothing(kind: str, namespace: str, name: str) -> None:
-    """Find no object."""
+    """A lookup function that always returns None."""
 
 
 def revisions(self: gang_index.GangIndex, namespace: str, owner: str) -> list[mirror.Key]:
@@ -213,18 +213,17 @@ renamed = property(replacements.is_renamed)
 
 
 class Group(group_objects.PodGroup):
-    """Makes the PodGroup of the scheduler whose kind is given."""
+    """Constructs the `PodGroup` subclass that is registered for `kind`."""
 
     def __new__(cls, kind: str, namespace: str, name: str, item: JsonObject | None, objects: Any = nothing) -> Any:
         return _GROUPS[kind](namespace, name, item, typed(objects))
 
 
-# What every PodGroup had, and today only that of Volcano or KAI has.
+# Members that every PodGroup class once had. Now only those of Volcano or KAI have them.
 group_kind = property(lambda group: group.watch.kind)
 
 
 def no_policies(self: group_objects.PodGroup) -> list[task_minimums.Policy]:
-    """Return no policies."""
     return []
 
 
@@ -233,7 +232,7 @@ def no_subgroups(self: group_objects.PodGroup) -> None:
 
 
 def own_task(self: group_objects.PodGroup, pod: pods.Pod) -> tuple[str, None]:
-    """Return the task of a pod, which has no policy."""
+    """Return the name of a pod's task, and None for the task's policy."""
     return self.task_of(pod), None
 
 
@@ -248,7 +247,7 @@ def sigs(namespace: str, name: str, objects: Any) -> group_objects.PodGroup:
 
 
 def awaited_queue(members: Iterable[pods.Pod], objects: Any, states: Mapping[tuple[str, str], str]) -> str:
-    """Say for which closed Queue of Volcano some pods wait, by the `states` of all Queues."""
+    """Return a message if the pods wait for a Volcano Queue that is not open. `states` has the state of each Queue."""
 
     class WithStates(_Function):
         def projected(self, kind: Any, name: str) -> Any:
@@ -273,7 +272,7 @@ def joined(identity: Identity, objects: Any) -> Identity:
 
 
 def is_part(pod: pods.Pod, objects: Any) -> bool:
-    """Return whether the pods of a pod's Job are to start only together with others."""
+    """Return whether the pod's Job is part of a larger gang, so that its pods must not start on their own."""
     return jobs.Job().is_part(pod, typed(objects))
 
 
@@ -288,56 +287,56 @@ def lacking(identity: Identity, members: Members, objects: Any) -> int:
 
 
 def lacking_of_pod_group(identity: Identity, members: Members, objects: Any) -> int:
-    """Return the same of a PodGroup of Kubernetes or coscheduling, 0 for other gangs."""
+    """Return how many pods a Kubernetes or coscheduling PodGroup lacks to reach its minimum, or 0 for other gangs."""
     return lacking(identity, members, objects) if identity.kind in WITH_FIELD else 0
 
 
 def disagreement(workload: observed_gangs.ObservedGang, objects: Any) -> str:
-    """Say how the minimums differ that the pods of a group carry."""
+    """Return a message if the pods of a group declare different minimum sizes."""
     return operators.of(workload.identity).disagreement(workload, typed(objects))
 
 
 def unread(workload: observed_gangs.ObservedGang, objects: Any) -> Iterator[str]:
-    """Yield a sentence for each key or field for another scheduler that has no effect."""
+    """Yield a warning for each label, annotation or field of another scheduler that Muster ignores."""
     return iter(unread_keys.of(workload, typed(objects)))
 
 
 def unread_shares(annotations: Mapping[str, str], scheduler: str | None) -> tuple[str, ...]:
-    """Return a sentence for each annotation that asks KAI for a part of a GPU."""
+    """Return a warning for each KAI annotation that requests a fraction of a GPU, which Muster ignores."""
     return tuple(unread_keys.on_template(annotations, scheduler))
 
 
 def executors_text(workload: observed_gangs.ObservedGang) -> str:
-    """Say after a semicolon why executors start together."""
+    """Return a message suffix that explains why Spark executors start together."""
     return spark.Spark().minimum_advice(workload)
 
 
 def is_named_after(identity: Identity, pod: pods.Pod, group: str) -> bool:
-    """Return whether a group is that of one owner."""
+    """Return whether the named pod group belongs only to the workload that `identity` identifies."""
     return operators.of(identity).owns_group(identity, pod, group)
 
 
 def coming_pods(asked: kueue.Workload, identity: Identity, objects: Any) -> kueue.Workload:
-    """Return a Workload with the counts and places of the pods that will ask for devices at once."""
+    """Return a Kueue Workload with its pod sets reduced to the pods that will request devices at the same time."""
     operator = _KNOWN.workloads.get(identity.kind)
     podsets = operator.pod_sets(identity, asked.podsets, typed(objects)) if operator else asked.podsets
     return replace(asked, podsets=tuple(podset for podset in podsets if podset.count) or asked.podsets)
 
 
 def podless_advice(known: Any, workload: observed_gangs.ObservedGang) -> str:
-    """Say after a semicolon that the operator of a gang waits for Volcano's verdict."""
+    """Return a message suffix if the gang's operator creates no pods until Volcano admits the PodGroup."""
     return volcano.Volcano().missing_pods_advice(workload.identity, known.gangs.objects)
 
 
 def successors(
     view: gang_views.GangView, identity: Identity, owners: Any, owned: bool, renamed: bool
 ) -> interfaces.Replacement:
-    """Return whether a gang gets other pods when its present ones are gone."""
+    """Return whether a controller will recreate the gang's pods after the current ones are gone."""
     return operators.of(identity).replacement(identity, interfaces.Controllers(owners, owned, renamed), view.objects)
 
 
 def successors_of_ending(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Any:
-    """Return the same of a gang all of whose pods others have deleted."""
+    """Return whether a controller will recreate the pods of a gang whose pods were all deleted externally."""
     return replacements.of_terminating(workload, view.objects)
 
 
@@ -347,7 +346,10 @@ def is_evicted_for_good(view: gang_views.GangView, workload: observed_gangs.Obse
 
 
 def _asker(question: str, kind: str = "") -> Callable[[gang_views.GangView, Identity], Any]:
-    """Return a function that puts a question to the operator of a gang; with a `kind`, others answer ""."""
+    """Return a function that calls the method `question` of a gang's operator.
+
+    If `kind` is given, the function returns an empty string for gangs of other kinds.
+    """
 
     def ask(view: gang_views.GangView, identity: Identity) -> Any:
         return getattr(operators.of(identity), question)(identity, view.objects) if kind in ("", identity.kind) else ""
@@ -387,7 +389,7 @@ driver_awaited = _applying(drivers.hold_for_earlier_executors)
 
 
 def queue_awaited(core: Any, gang: Any, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
-    """Return a gang as one that waits while its Queue is closed, or too few devices are distinct."""
+    """Mark a gang as waiting if its Volcano Queue is not open, or if too few distinct devices exist for its claims."""
 
     def distinct(cluster: Any, seen: observed_gangs.ObservedGang, now: float) -> holds.Verdict | None:
         why = foreign_devices.too_few_distinct(core.known, seen.gang) if seen.gang else ""
@@ -398,12 +400,12 @@ def queue_awaited(core: Any, gang: Any, workload: observed_gangs.ObservedGang) -
 
 @dataclass(eq=False)
 class DriverGates:
-    """Lets drivers of Spark go in the order of their priorities and ages."""
+    """Holds Spark driver pods at their scheduling gate so that they start in order of priority and age."""
 
     core: Any
 
     def keeps(self, identity: Identity, pod: pods.Pod, now: float) -> bool:
-        """Return whether a gated pod is a driver that has to wait, and say that once."""
+        """Return whether a pod is a Spark driver that must stay gated, and report the reason once."""
         if held := driver_gates.hold_driver(self.core, identity, pod, now):
             self.core.registry.look_for(identity, held.recheck_at)
             if held.message and pod.uid not in self.core.reported_gates:

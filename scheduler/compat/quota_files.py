@@ -1,4 +1,4 @@
-"""How earlier releases followed a quota file. The scheduler follows all files in `scheduler.documents.files`."""
+"""The quota file watcher of earlier releases. The scheduler now watches files with `scheduler.documents.files`."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ log = structlog.get_logger()
 async def follow(
     path: Path, last: tuple[queue_config.Quota, ...], changed: Callable[[tuple[queue_config.Quota, ...]], None]
 ) -> None:
-    """Call `changed` whenever the file has other quotas than the last, until cancelled.
+    """Poll a quota file until cancelled, and call `changed` whenever its quotas change.
 
-    A file that became wrong is logged once and changes nothing.
+    An invalid file is logged once and otherwise ignored.
     """
     problem = ""
     while True:

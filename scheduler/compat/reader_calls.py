@@ -1,4 +1,4 @@
-"""Readers of claims and of Kueue's objects that the releases offered, and no program of Muster calls."""
+"""Released parsers for ResourceClaims and Kueue objects that Muster itself no longer uses."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -11,23 +11,16 @@ Values = list[Any]
 
 
 def check(name: str, spec: claims.Spec, wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> None:
-    """Check that plans can fulfil the constraints of a claim.
-
-    Raises
-    ------
-    RequestError
-    """
+    """Raise `RequestError` if Muster cannot satisfy the constraints of a ResourceClaim."""
     constraints.of({name: spec}, wanted, catalog)
 
 
 def of_spec(
     name: str, spec: claims.Spec, classes: needs.Classes, catalog: device_catalog.Catalog
 ) -> tuple[needs.Need, ...]:
-    """Return what a claim needs, request by request; of a prioritised list what is preferred.
+    """Return the device requirement of each request in a claim, taking the first choice of a prioritised list.
 
-    Raises
-    ------
-    RequestError
+    Raises `RequestError` for an unsupported request.
     """
     return tuple(choices[0] for choices in needs.choices_of(name, spec, classes, catalog))
 
@@ -35,11 +28,10 @@ def of_spec(
 def of_claims(
     specs: pod_requests.Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[needs.Need, ...]:
-    """Return what claims need, request by request; the alternative of a prioritised list is in the request's name.
+    """Return the device requirement of each request in several claims.
 
-    Raises
-    ------
-    RequestError
+    For a prioritised list, the request's name includes the chosen alternative. Raises `RequestError` for an unsupported
+    request.
     """
     return pod_requests.choices(specs, classes, catalog)[0]
 

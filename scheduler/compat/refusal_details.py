@@ -1,4 +1,7 @@
-"""Serves ``detail`` of `Rejection`, and ``text`` of `Shortage`. It is loaded with them, so it imports only the model."""
+"""Supports the released parameters ``detail`` of `Rejection` and ``text`` of `Shortage`.
+
+This module is loaded together with those classes, so it may import only the model.
+"""
 
 import functools
 from collections.abc import Callable
@@ -7,11 +10,11 @@ from typing import Any
 from scheduler.model.causes import Cause
 
 POSITION = 8
-"""Of ``detail``, after ``self``; ``causes`` has taken it."""
+"""The former position of the ``detail`` argument, counting ``self`` as 0. ``causes`` is there now."""
 
 
 def accept_text(init: Callable[..., None]) -> Callable[..., None]:
-    """Return a constructor that also takes a text in place of causes."""
+    """Wrap the constructor of `Rejection` so that it accepts a `detail` string in place of `causes`."""
 
     @functools.wraps(init)
     def call(*args: Any, **kwargs: Any) -> None:
@@ -26,7 +29,7 @@ def accept_text(init: Callable[..., None]) -> Callable[..., None]:
 
 
 def quoted(text: str) -> tuple[Cause, ...]:
-    """Return causes whose words are a text."""
+    """Wrap a string in a single `Note` cause. An empty string gives no causes."""
     return (Cause.of("Note", text=text),) if text else ()
 
 

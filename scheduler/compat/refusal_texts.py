@@ -1,4 +1,4 @@
-"""The sentences that refusals and their parts used to carry. Each is made from today's causes."""
+"""Message strings that rejections carried in earlier releases, now formatted from their causes."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -25,17 +25,16 @@ WITHOUT_PODS = {kind: wording.describe([cause]) for kind, cause in diagnoses.NO_
 
 
 def says_soon(text: str) -> bool:
-    """Return whether the words of a refusal say that enough is about to be free."""
+    """Return whether a rejection message states that enough capacity will soon be free."""
     return any(words in text for words in (ENDING, *WITHOUT_PODS.values()))
 
 
 def refusal_text(rejection: reasons.Rejection) -> str:
-    """Say a refusal."""
     return refusal_messages.text(rejection)
 
 
 class Block(reasons.Rejection):
-    """A refusal without a gang."""
+    """A `Rejection` whose constructor needs no gang name."""
 
     def __init__(
         self,
@@ -52,27 +51,27 @@ class Block(reasons.Rejection):
 
 
 def join(*words: str) -> str:
-    """Put words that are there together."""
+    """Join the non-empty strings with commas."""
     return ", ".join(word for word in words if word)
 
 
 def called(unit: str) -> str:
-    """Return a resource in words that are the same for the two that count one host port."""
+    """Return the display name of a resource. The two internal resources for one host port share a name."""
     return reasons.called(requests.canonical(unit))
 
 
 def left_out(fleet: Any, pod: Any) -> str:
-    """Say which nodes a pod may not use."""
+    """Return a message that describes which nodes a pod may not use."""
     return wording.describe(unsuited_nodes.exclusions(fleet, pod))
 
 
 def crowded(tree: Any, gang: gangs.Gang, pod: Any) -> str:
-    """Say by which rules other pods can have excluded domains."""
+    """Return a message that lists the spread and anti-affinity rules that may have excluded domains for a pod."""
     return wording.describe(unsuited_nodes.balances(tree, gang, pod))
 
 
 def in_words(better: better_placements.Better) -> str:
-    """Say which links a gang waits for."""
+    """Return a message that describes the faster interconnect that a gang is waiting for."""
     return wording.describe([better.cause])
 
 
@@ -80,17 +79,16 @@ better_in_words = removed_parameters.accept(in_words, ["edition"])
 
 
 def label_rule_in_words(rule: gangs.LabelRule) -> str:
-    """Say what a rule over a label needs."""
+    """Return a message that describes a gang's constraint on a node label."""
     return wording.describe([Cause.of("LabelRule", label=rule.label, rule=rule)])
 
 
 def explanation_in_words(story: explanations.Explanation) -> str:
-    """Return the text of an explanation."""
+    """Format a placement explanation as text: the decision, then the domains that were compared or skipped."""
     return "\n".join(_lines(story))
 
 
 def _lines(story: explanations.Explanation) -> Iterator[str]:
-    """Yield the text of an explanation."""
     yield f"gang {story.gang} under policy {story.policy}"
     if isinstance(story.decision, placements.Placement):
         answer = story.decision

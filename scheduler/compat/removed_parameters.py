@@ -16,9 +16,10 @@ POSITIONAL_ATTRIBUTE = "attribute by position"
 
 
 def accept(function: Callable[..., Any], removed: Sequence[str], assigns: bool = False) -> Callable[..., Any]:
-    """Return a function that also takes some removed parameters, by name or in their former positions.
+    """Wrap a function so that it accepts the `removed` parameters, by keyword or in their former positions.
 
-    If it `assigns`, it is a constructor, and sets them as attributes.
+    Their values are ignored with a warning. With `assigns`, the function is a constructor and they are set as
+    attributes.
     """
     signature = inspect.signature(function)
     today = list(signature.parameters.values())

@@ -1,4 +1,4 @@
-"""Tasks of a replica that earlier releases ran beside the control loop, and what these called."""
+"""Adapters for background tasks that earlier releases ran beside the control loop, and for their helpers."""
 
 import asyncio
 
@@ -10,7 +10,7 @@ from scheduler.writer import evictors, fenced_client
 
 
 async def replace_missed(evictor: evictors.Evictor, known: world.World) -> None:
-    """Evict pods that missed the webhook for ever, without the decision machine."""
+    """Keep evicting pods that bypassed the admission webhook, until cancelled. The decision machine is not involved."""
     async with asyncio.TaskGroup() as group:
 
         def evict(event: events.EvictionRequested) -> None:
@@ -21,12 +21,12 @@ async def replace_missed(evictor: evictors.Evictor, known: world.World) -> None:
 
 
 async def read_run_times(api: fenced_client.FencedClient, namespace: str) -> run_time_records.Runs:
-    """Return the run times that the last leader knew."""
+    """Return the history of gang run times that the previous leader stored."""
     return (await run_time_records.restore(api, namespace))[0]
 
 
 def set_quotas(loop: control_loop.ControlLoop, quotas: tuple[queue_config.Quota, ...]) -> None:
-    """Give tenants other quotas; what runs stays."""
-    loop.turn()  # the machine has to know what is free before it serves the queue
+    """Replace the tenants' quotas without evicting running gangs."""
+    loop.turn()  # update the machine's free capacity before it runs a scheduling pass
     loop.reconfigure(events.QuotasChanged(quotas), loop.clock())
     loop.known.wake.set()

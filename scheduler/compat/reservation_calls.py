@@ -85,7 +85,7 @@ def _view(purpose: Purpose, old: Callable[[Reservation], Any], new: Callable[...
 
 
 def _named(name: str) -> gangs.Gang:
-    """Return a gang for a call that has only its name; the rules for nodes read nothing else of it."""
+    """Return a placeholder gang with the given name. Node reservations read no other field."""
     return gangs.Gang(name, (gangs.Role("pod", 1, requests.PodRequest()),))
 
 
@@ -113,36 +113,33 @@ def is_kept_out(self: State, gang: gangs.Gang, key: queues.Key, lasts_s: int | N
 
 
 def keeps_out(self: State, key: queues.Key, lasts_s: int | None) -> bool:
-    """Return the same for any other gang of a standing."""
+    """Return whether a gang with this queue key and run time is excluded from the nodes reserved for a starving gang."""
     each = self.reservations.starving
     return each is not None and each.excludes(_named(""), key, lasts_s, self.now)
 
 
 def keeping_for_followers(self: State, gang: gangs.Gang, key: queues.Key) -> list[ShortGang]:
-    """Return the reservations for followers that exclude a gang."""
+    """Return the node reservations for later stages of running gangs that this gang may not use."""
     return [_short(each) for each in self.nodes_against(gang, key) if each.purpose is Purpose.FOLLOWERS]
 
 
 def quota_kept_from(self: State, entry: queues.Waiting) -> Kept | None:
-    """Do what `MachineState.quota_against` does."""
     each = self.quota_against(entry)
     return _kept(each) if each else None
 
 
 def quota_kept_before(self: State, gang: gangs.Gang) -> list[Kept]:
-    """Do what `MachineState.quota_against_growth` does."""
     return [_kept(each) for each in self.quota_against_growth(gang)]
 
 
 def needed_quotas(state: State) -> dict[str, Kept]:
-    """Do what `reserved_quotas.needed` does."""
     return {name: _kept(each) for name, each in reserved_quotas.needed(state).items()}
 
 
 def keep(
     search: searches.Search, entry: queues.Waiting, asked: gangs.Gang, ends: Iterable[reserved_nodes.End], now: float
 ) -> Drain:
-    """Do what `reserved_nodes.earliest` does."""
+    """Return a reservation of the nodes on which a waiting gang can start earliest."""
     return Drain(entry.gang.name, entry.key, *reserved_nodes.earliest(search, asked, list(ends), now))
 
 
@@ -153,7 +150,7 @@ def drain(
     hidden: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]] = (),
     parted: object = None,
 ) -> Drain | None:
-    """Do what `reserved_nodes.least_used` does; without `parted`, roles may share a domain."""
+    """Return a reservation of the least used nodes that fit a waiting gang. Without `parted`, roles may share a domain."""
     gang = entry.gang if parted else replace(entry.gang, roles_apart=())
     nodes = reserved_nodes.least_used(search, gang, [*((each.gang, each.placement.grants) for each in held), *hidden])
     return Drain(gang.name, entry.key, nodes) if nodes else None
@@ -166,6 +163,6 @@ def first_due(state: State, now: float) -> queues.Waiting | None:
 
 
 def stands(state: State, first: queues.Waiting | None, now: float) -> bool:
-    """Return whether nodes are reserved for a gang, and stay so."""
+    """Return whether the waiting gang `first` has a node reservation that is still valid and useful."""
     own = state.reservations.of(Purpose.STARVING).get(first.gang.name) if first else None
     return own is not None and now < own.needed_at and not reserved_nodes.in_vain(state)

@@ -1,7 +1,4 @@
-"""Functions of release 0.1.0 whose many parameters became a `Search` and others: they take what they took.
-
-And pauses that a `Backoff` holds today, and functions that others have replaced since.
-"""
+"""Adapters with the signatures of release 0.1.0 for scheduler functions, and released back-off constants."""
 
 from collections.abc import Callable, Container, Iterator
 from types import SimpleNamespace
@@ -39,19 +36,19 @@ POD_SLOTS = reasons.Reason.PODS
 
 
 def run_time_in_words(expected_s: float | None) -> str:
-    """Say for how long a gang is expected to run."""
+    """Return a message that gives a gang's expected run time."""
     if expected_s is None:
         return "the run time of this gang is unknown"
     return f"this gang is expected to run {run_times.span(expected_s)}"
 
 
 def timestamp(now: float) -> str:
-    """Return a time of the API, in whole seconds."""
+    """Format a Unix time as a Kubernetes timestamp, in whole seconds."""
     return timestamps.timestamp(now)
 
 
 def _named(names: str, given: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
-    """Return the arguments of a call by name; tiers and domain have the defaults that they had."""
+    """Merge positional and keyword arguments into one dict, with the released defaults for `tiers` and `within`."""
     return {"tiers": bandwidths.DEFAULT, "within": 0} | dict(zip(names.split(), given, strict=False)) | named
 
 
@@ -60,13 +57,13 @@ def _search(call: dict[str, Any]) -> searches.Search:
 
 
 def choose_nodes(*given: Any, **named: Any) -> role_choice.Chosen | None:
-    """Do what `role_choice.choose` does."""
+    """Call `role_choice.choose` with the arguments of release 0.1.0."""
     call = _named("snapshot pod held need score tiers within", given, named)
     return role_choice.choose(_search(call), call["pod"], call["held"], call["need"])
 
 
 def place_bound(*given: Any, **named: Any) -> Any:
-    """Do what `bound_gangs.place_beside` does."""
+    """Call `bound_gangs.place_beside` with the arguments of release 0.1.0."""
     call = _named("snapshot gang score tiers within others", given, named)
     others = call["others"]
     return bound_gangs.place_beside(
@@ -75,7 +72,7 @@ def place_bound(*given: Any, **named: Any) -> Any:
 
 
 def opportunity_cost(*given: Any, **named: Any) -> list[default_rule.Scored]:
-    """Do what `default_rule.ranked` does."""
+    """Call `default_rule.ranked` with the arguments of release 0.1.0."""
     call = _named("snapshot pod held need gangs tiers within", given, named)
     policy = SimpleNamespace(spec=SimpleNamespace(gangs=call["gangs"]))  # all that the rule reads of a scoring
     return default_rule.ranked(
@@ -84,14 +81,14 @@ def opportunity_cost(*given: Any, **named: Any) -> list[default_rule.Scored]:
 
 
 def defragment(*given: Any, **named: Any) -> Any:
-    """Do what `defragmentation.find_moves` does."""
+    """Call `defragmentation.find_moves` with the arguments of release 0.1.0."""
     call = _named("snapshot gang score running tiers most trials", given, named)
     limits = (call.get(name, victim_search.NO_LIMIT) for name in ("most", "trials"))
     return defragmentation.find_moves(_search(call), call["gang"], call["running"], *limits)
 
 
 def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
-    """Do what `capacity_search.find_moves` does."""
+    """Call `capacity_search.find_moves` with the arguments of release 0.1.0."""
     call = _named("snapshot gang score held tiers before", given, named)
     return capacity_search.find_moves(
         _search(call), call["gang"], capacity_search.Holders(call["held"], quotas.Ledger({}), call["before"])
@@ -99,20 +96,20 @@ def moves(*given: Any, **named: Any) -> defragmentation.Defragmentation | None:
 
 
 def victims(*given: Any, **named: Any) -> Any:
-    """Do what `capacity_search.victim_sets` does."""
+    """Call `capacity_search.victim_sets` with the arguments of release 0.1.0."""
     call = _named("gang held ledger", given, named)
     return capacity_search.victim_sets(call["gang"], capacity_search.Holders(call["held"], call["ledger"]))
 
 
 def offer(*given: Any, **named: Any) -> capacity_search.Offer | None:
-    """Do what `capacity_search.find_offer` does."""
+    """Call `capacity_search.find_offer` with the arguments of release 0.1.0."""
     call = _named("way gang snapshot score held ledger tiers before", given, named)
     holders = capacity_search.Holders(call["held"], call["ledger"], call["before"])
     return capacity_search.find_offer(_search(call), call["gang"], holders, call["way"])
 
 
 def assign_devices(*given: Any, **named: Any) -> Any:
-    """Do what `device_assignment.assign` does."""
+    """Call `device_assignment.assign` with the arguments of release 0.1.0."""
     call = dict(zip(["specs", "found", "catalog", "own", "grant", "share_ids", "taken"], given, strict=False)) | named
     granted = device_assignment.Granted(call["grant"], call["share_ids"], call.get("taken", ()))
     return device_assignment.assign(call["specs"], call["found"], call["catalog"], call["own"], granted)
@@ -121,26 +118,26 @@ def assign_devices(*given: Any, **named: Any) -> Any:
 def nodes_without(
     specs: claim_drivers.Specs, classes: claim_drivers.Classes, catalog: device_catalog.Catalog
 ) -> tuple[frozenset[str], int]:
-    """Return the closed nodes and the number of pods that `claim_drivers.limits` has."""
+    """Return the nodes that lack the devices that the claims need from other drivers, and the pod limit per node."""
     limits = claim_drivers.limits(specs, classes, catalog)
     return frozenset(node for lacking in limits.closed for node in lacking.values), limits.most
 
 
 def overdue(usage: foreign_usage.ForeignUsage, uids: Container[str]) -> Iterator[events.Event]:
-    """Do what `ForeignUsage.not_ending` does, for all that some pods hold."""
+    """Call `ForeignUsage.not_ending` for every allocation that is used only by the pods in `uids`."""
     users = {holder: usage.users_of(holder) for holder in usage.reported.keys() - usage.stuck}
     return usage.not_ending([holder for holder, own in users.items() if own and all(uid in uids for uid in own)])
 
 
 def planned(*given: Any, **named: Any) -> Any:
-    """Do what `plan_builder.build` does; as a method of the view it called the placement `found`."""
+    """Call `plan_builder.build`, accepting `found` as an alias of `placement`."""
     return plan_builder.build(
         *given, **{"placement" if name == "found" else name: value for name, value in named.items()}
     )
 
 
 def _of_shortage(find: Callable[..., used_quotas.Shortage], part: Callable[..., str]) -> Callable[..., str]:
-    """Return a function that takes the same as another, and returns one part of its shortage."""
+    """Return a function that calls `find` and applies `part` to the resulting ResourceQuota shortage."""
     return lambda *given, **named: part(find(*given, **named))
 
 

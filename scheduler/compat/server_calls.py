@@ -1,4 +1,4 @@
-"""What the releases offered of the webhook and the explanations, and no program of Muster calls."""
+"""Released names of the webhook and the explain API that Muster itself no longer uses."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ _Value = TypeVar("_Value")
 
 @dataclass(frozen=True, slots=True)
 class Overlay(Mapping[mirror.Key, _Value]):
-    """What the manifest has, and below it what the cluster has."""
+    """A read-only mapping in which a manifest's objects (`own`) override the cluster's objects (`below`)."""
 
     own: Mapping[mirror.Key, _Value]
     below: Mapping[mirror.Key, _Value]
@@ -30,16 +30,10 @@ class Overlay(Mapping[mirror.Key, _Value]):
 
 
 def failed_gpus(compiled: fleet.Compiled, snapshot: snapshots.Snapshot) -> unavailable_gpus.Masks:
-    """Return the GPUs of each node that have failed or that a taint keeps pods off, as bits, (N,)."""
+    """Return a bit mask for each node of the GPUs that have failed or are tainted."""
     return unavailable_gpus.of(compiled, snapshot).failed
 
 
 def answer(known: admission.ClusterLookup, body: bytes | bytearray) -> bytes:
-    """Answer one review.
-
-    Raises
-    ------
-    BadRequest
-        Not a review of a pod.
-    """
+    """Return the webhook's response body for an AdmissionReview. Raises `BadRequest` unless it reviews a pod."""
     return admission.decided(known, body)[0]

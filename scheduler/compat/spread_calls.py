@@ -11,7 +11,7 @@ from scheduler.snapshot import topologies, trees
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rule:
-    """A constraint over one level, with its eligible domains and their pods as arrays."""
+    """A topology spread constraint on one level, with arrays of its eligible domains and their pod counts."""
 
     level: int
     domains: spread_distribution.Ints
@@ -27,7 +27,7 @@ def share(
     rules: Sequence[Rule],
     runs: Sequence[spread_distribution.Runs],
 ) -> list[tuple[int, int]]:
-    """Do as `spread_distribution.distribute`."""
+    """Call `spread_distribution.distribute` after converting each `Rule` to a `SpreadCounter`."""
     spreads = []
     for rule in rules:
         pods = dict(zip(rule.domains.tolist(), rule.pods.tolist(), strict=True))
@@ -38,11 +38,11 @@ def share(
 def pods_by_domain(
     gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> dict[int, int]:
-    """Return the counts of `domain_counts.counter`."""
+    """Return the number of pods that match a spread constraint in each eligible domain."""
     return dict(domain_counts.counter(gang, rule, held, fleet).pods)
 
 
 def most_in_one(rule: gangs.Balance, domains: int) -> int:
-    """Return the fixed limit of a constraint with so many eligible domains; 0 for none."""
+    """Return a spread constraint's fixed pod limit per domain, given the number of eligible domains. 0 means no limit."""
     counter = topology_spread.SpreadCounter(dict.fromkeys(range(domains), 0), rule.skew, rule.wanted, rule.most)
     return 0 if counter.fixed_limit == topology_spread.UNLIMITED else counter.fixed_limit

@@ -1,4 +1,4 @@
-"""Functions and members of the life cycle that gave sentences. Their successors give causes."""
+"""Adapters for life cycle functions that returned message strings in earlier releases and now return causes."""
 
 import functools
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Former members of `TrackedGang`: what its phases and its status hold today, and methods that only assigned a field."""
+"""Released members of `TrackedGang`: fields that moved into its phase or status, and simple setters."""
 
 import math
 from typing import Any
@@ -9,7 +9,11 @@ from scheduler.messages import step_messages, wording
 
 
 def _field(part: str, name: str, default: Any = None, kind: type[Any] = object, start: Any = None) -> property:
-    """Return a field of a part of the gang; where the part is not of this `kind`, a write has `start` make one."""
+    """Return a property that forwards to `gang.<part>.<name>`.
+
+    If the part is not an instance of `kind`, a read returns `default`, and a write first enters the phase `start`, if
+    given.
+    """
 
     def read(gang: TrackedGang) -> Any:
         own = getattr(gang, part)
