@@ -1,1 +1,1 @@
-"""The cluster as it is now: watched objects, the fleet made of them, and whose each device is."""
+"""The cluster cache: watched API objects, the inventory of nodes and devices, and which scheduler owns each device."""

@@ -8,21 +8,24 @@ from scheduler.model import plugin_resources
 from scheduler.objects import claims, device_classes
 
 Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
-"""As the mirror stores them."""
+"""DeviceClasses keyed by `("", name)`, as the mirror stores them."""
 
 
 def listed(configured: Mapping[str, str], node: str, live: fleet.Fleet) -> dict[str, str]:
-    """Return those that the option lists, less what a device plugin serves on the node that a pod names itself."""
+    """Return the configured resource-to-DeviceClass mapping, without resources that a device plugin serves on `node`.
+
+    `node` is the pod's `spec.nodeName`. If it is empty, the whole mapping is returned.
+    """
     machine = live.node(node) if node else None
     served = {resource for resource, count in machine.extended if count} if machine is not None else ()
     return {resource: name for resource, name in configured.items() if resource not in served}
 
 
 def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
-    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none.
+    """Return the DeviceClass to claim for an extended resource that is not configured, or "" to leave it on the pod.
 
-    No device plugin can offer the implicit name of a class. So a claim means the same while the class is still to come,
-    whichever driver it will be for. The names of device plugins need the option: their nodes may be scaled to zero.
+    No device plugin can offer the implicit resource name of a DeviceClass, so that name is converted even before the
+    class exists. Resource names of device plugins must be configured, because the plugin's nodes may be scaled to zero.
     """
 
     def is_planned(name: str) -> bool | None:
@@ -38,7 +41,7 @@ def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
 
 
 def class_of(resource: str, node: str, classes: Classes, live: fleet.Fleet) -> str:
-    """Return the class of the claim that a resource becomes in a managed namespace; "" if it stays on the pod."""
+    """Return the DeviceClass of the claim that replaces a resource in a managed namespace, or "" if it is not replaced."""
     if resource in live.options.claimed:
         return listed(live.options.claimed, node, live).get(resource, "")
     return unlisted_class(resource, classes, live)

@@ -1,7 +1,7 @@
-"""The verifier of ownership: whether any device is given out to two claims at once.
+"""Detects devices that are allocated to two claims at once.
 
-It reads allocated claims and nothing that a plan is made of, so that it can't share a plan's mistake. What claims of others
-hold reaches the machine by `foreign_usage`.
+The check reads allocated claims and none of the planner's state, so it cannot repeat a planning mistake.
+`foreign_usage`, not this module, reports other schedulers' allocations to the decision machine.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,15 +19,14 @@ Place = tuple[str, str, str]
 
 @dataclass(frozen=True, slots=True, order=True)
 class Conflict:
-    """A device that claims hold together though they can't.
+    """A device with incompatible allocations.
 
     Attributes
     ----------
     device : str
-        ``driver/pool/device``; of overlapping partitions the GPU.
+        ``driver/pool/device``. For overlapping partitions, this is their parent GPU.
     claims : tuple of str
-        ``namespace/name``, sorted.
-    why : str
+        ``namespace/name`` of the claims involved, sorted.
     """
 
     device: str
@@ -37,7 +36,7 @@ class Conflict:
 
 @dataclass(frozen=True, slots=True)
 class _Use:
-    """One row of a claim."""
+    """One allocated device of a claim."""
 
     claim: str
     row: Allocation
@@ -48,10 +47,10 @@ class _Use:
 
 
 def conflicts(claims: Iterable[claims.Claim], live: fleet.Fleet) -> list[Conflict]:
-    """Return all devices that are given out twice, sorted; rows of admin access are never among a claim's rows.
+    """Return a sorted list of the devices that are double-allocated. Allocations with admin access do not count.
 
-    A device is held alone without a share id. Shares of one device may not exceed any of its capacities, nor partitions of a
-    GPU overlap each other or the whole GPU. Of nodes that are not in the fleet only single devices are compared.
+    An allocation without a share ID is exclusive. Shares must not exceed any capacity of their device, and partitions
+    must not overlap each other or the whole GPU. Overlaps are only checked on nodes that are in the fleet.
     """
     by_device: dict[Place, list[_Use]] = {}
     for claim in claims:
@@ -63,7 +62,7 @@ def conflicts(claims: Iterable[claims.Claim], live: fleet.Fleet) -> list[Conflic
 
 
 def _of_device(place: Place, uses: Sequence[_Use], live: fleet.Fleet) -> Iterator[Conflict]:
-    """Yield what is wrong with the uses of one device."""
+    """Yield the conflicts on one device: a violated exclusive allocation, duplicate share IDs or exceeded capacity."""
     alone = [use for use in uses if not use.row.share_id]
     if alone and len(uses) > 1:
         yield _conflict(place, uses, f"{len(uses)} allocations of a device that {alone[0].claim} holds alone")
@@ -77,7 +76,7 @@ def _of_device(place: Place, uses: Sequence[_Use], live: fleet.Fleet) -> Iterato
 
 
 def _capacities(place: Place, live: fleet.Fleet) -> dict[str, Fraction]:
-    """Return what a device has to divide; of an unknown one the whole GPU."""
+    """Return the consumable capacities of a device. An unknown device has the capacity of one whole GPU."""
     driver, pool, name = place
     machine = live.machine(pool)
     shape = live.catalog().shape(machine) if machine and machine.driver == driver else None
@@ -89,7 +88,7 @@ def _capacities(place: Place, live: fleet.Fleet) -> dict[str, Fraction]:
 
 
 def _of_gpus(by_device: dict[Place, list[_Use]], live: fleet.Fleet) -> Iterator[Conflict]:
-    """Yield the GPUs whose partitions overlap each other or the whole GPU."""
+    """Yield a conflict for each GPU whose allocated partitions overlap each other or an allocation of the whole GPU."""
     parts: dict[tuple[str, str, int], list[tuple[int, _Use]]] = {}
     real: dict[str, dict[str, Device]] = {}
     for (driver, pool, name), uses in by_device.items():
@@ -104,7 +103,7 @@ def _of_gpus(by_device: dict[Place, list[_Use]], live: fleet.Fleet) -> Iterator[
             case devices.Gpu(index=index, mig_enabled=True):
                 parts.setdefault((driver, pool, index), []).extend((-1, use) for use in uses)
     for (driver, pool, index), held in parts.items():
-        # Two uses of one device are judged by its capacities: a partition may be published for several allocations.
+        # A partition may allow multiple allocations, so `_of_device` checks two uses of the same device.
         clash = {use.place: use for a, use in held for b, other in held if use.place != other.place and a & b}
         if len(clash) > 1:
             names = ", ".join(sorted(place[2] for place in clash))

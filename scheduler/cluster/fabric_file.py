@@ -1,4 +1,4 @@
-"""Fabric files: where nodes stand, for clusters whose node labels don't say it.
+"""Reads fabric files, which assign nodes to topology domains in clusters without topology labels.
 
 apiVersion: muster.dev/v1alpha1
 kind: FabricPaths
@@ -34,22 +34,15 @@ class _Document(pydantic.BaseModel):
 
 
 def read(path: Path) -> node_domains.Paths:
-    """Read a fabric file, YAML or JSON.
+    """Read a YAML or JSON fabric file, and raise `FabricFileError` if it is invalid.
 
-    Returns
-    -------
-    Paths
-        For `fleet.Options`; nodes that the file does not name stand at the root.
-
-    Raises
-    ------
-    FabricFileError
+    The result is meant for `fleet.Options`. Nodes that the file omits are attached to the root of the topology.
     """
     return checked(document.read(path, FabricFileError))
 
 
 def checked(file: document.Document) -> node_domains.Paths:
-    """Return the paths of a document, or raise its error."""
+    """Validate a parsed fabric file and return each node's domains. Raise the document's error type if it is invalid."""
     content = file.check(_Document)
     for i, level in enumerate(content.levels):
         if not level or level in TAKEN or level in content.levels[:i]:

@@ -1,7 +1,8 @@
-"""The machines of the cluster: from nodes, slices and taints to the fleet that gangs are placed on.
+"""Builds the inventory that gangs are placed on from Nodes, ResourceSlices and device taints.
 
-Machines are kept decoded. A change marks its node, and compiling reads the devices of the marked nodes only; where neither
-a machine nor its place changed, the very same `Scoring` comes back. `scheduler.cluster.machines` has the work on one node.
+Decoded nodes are cached. A change marks its node dirty, and `Fleet.compile` decodes only dirty nodes. If no node
+changed its hardware or topology position, the same `Scoring` object is returned. Per-node work is in
+`scheduler.cluster.machines`.
 """
 
 import itertools
@@ -24,18 +25,19 @@ from scheduler.snapshot import topologies, trees
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the administrator may set.
+    """The administrator's settings for building the inventory.
 
     Attributes
     ----------
     level_labels : tuple of str
-        Node labels, coarsest first; empty takes those of Kueue's Topologies and the conventions of `scheduler.model.levels`.
+        Node labels that define topology levels, coarsest first. If empty, Kueue's Topologies and the conventions of
+        `scheduler.model.levels` apply.
     paths : Paths
-        A fabric file. Takes the place of all labels where it has levels; the NVLink domain stays a level.
+        The content of a fabric file. If it has levels, it replaces all labels. The NVLink domain remains a level.
     drivers : tuple of str
-        Whose devices are planned.
+        The DRA drivers whose devices Muster allocates.
     claimed : mapping
-        Device class of each extended resource that the webhook turns into a claim.
+        The DeviceClass of each extended resource that the webhook turns into a claim.
     """
 
     level_labels: tuple[str, ...] = ()
@@ -44,18 +46,18 @@ class Options:
     claimed: Mapping[str, str] = field(default_factory=dict)
 
     def plans(self, row: claims.Allocation) -> bool:
-        """Return whether an allocated device is of those that Muster plans."""
+        """Return whether Muster allocates this device: its driver is in `drivers`, and it is not a passthrough GPU."""
         return row.driver in self.drivers and not nvidia_reader.is_passthrough(row.driver, row.device)
 
 
 UNALLOCATABLE = "not allocatable by the device plugin"
-"""Why GPUs are kept from pods that a kubelet counts in its capacity and not as allocatable: unhealthy, or the plugin is down."""
+"""The reason shown for GPUs in a node's capacity but not its allocatable: they are unhealthy, or the plugin is down."""
 
 FLAWED = "its devices are not published whole"
-"""Start of why a node is closed whose slices can't be read: it counts with the devices that it had before."""
+"""Prefix of the reason why a node with unreadable ResourceSlices is unschedulable. It keeps its previous devices."""
 
 WITHDRAWN = "its devices are not published any more"
-"""Why a node is closed whose slices are all gone: its kubelet deletes those of a driver that is down."""
+"""The reason why a node that lost all ResourceSlices is unschedulable. The kubelet deletes them when a driver is down."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,38 +69,37 @@ class LevelOrder:
 
 
 def read_topology(item: Mapping[str, Any]) -> LevelOrder:
-    """Project a Topology of ``kueue.x-k8s.io``."""
+    """Extract the name and level labels of a Kueue Topology object, omitting the hostname level."""
     keys = (level["nodeLabel"] for level in (item.get("spec") or {}).get("levels") or ())
     return LevelOrder(item["metadata"]["name"], tuple(key for key in keys if key != levels.HOSTNAME))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Compiled:
-    """A fleet ready to be placed on.
+    """The result of `Fleet.compile`: the topology prepared for placement, and the unavailable nodes and devices.
 
     Attributes
     ----------
     scoring : Scoring
-        The same object as before where only taints and states of nodes changed.
+        The same object as in the previous result if only taints and node states changed.
     rejected : dict of node to reason
         Nodes that are left out of the fleet.
     closed : dict of node to reason
-        Nodes of the fleet on which nothing new can start: cordoned, not ready, tainted, being deleted, or with devices
-        that are not published whole at the moment.
+        Unschedulable nodes: cordoned, not ready, tainted, being deleted, or with incomplete ResourceSlices.
     entrances : dict of node to tuple of Taint
-        Closed nodes that are open to pods which tolerate these taints by name.
+        Unschedulable nodes that still accept pods which tolerate these taints by key.
     failed : tuple of (node, GPU)
-        GPUs that a taint keeps off, ascending.
+        Tainted GPUs, in ascending order.
     tainted : tuple of (node, device, Taint)
-        All devices that a taint keeps off: partitions, NICs and accelerators too.
+        All tainted devices, including partitions, NICs and other accelerators.
     spellings : dict of str to str
-        Level of everything that users may write for it.
+        Maps each name or label that users may write for a level to that level.
     closed_gpus : dict of reason to int
-        GPUs that a taint keeps off, whole or in part, on nodes that are open.
+        The number of fully or partly unavailable GPUs on schedulable nodes.
     closed_gpus_at : tuple of (node, reason)
-        Each of these GPUs.
+        One entry for each GPU counted in `closed_gpus`.
     withdrawn, flawed : frozenset of str
-        The closed nodes whose slices are all gone, and those whose slices can't be read.
+        The nodes that lost all ResourceSlices, and the nodes whose ResourceSlices are unreadable.
     """
 
     scoring: scorings.Scoring
@@ -114,11 +115,11 @@ class Compiled:
     flawed: frozenset[str] = frozenset()
 
     def closes(self, node: str, pod: node_admission.Admission) -> bool:
-        """Return whether nothing new can start on a node, not even a pod with these tolerations."""
+        """Return whether a node is unschedulable for a pod, taking the pod's tolerations into account."""
         return node in self.closed and not pod.enters(self.entrances.get(node, ()))
 
     def closes_within(self, domain: str, pod: node_admission.Admission) -> bool:
-        """Return whether a domain, which may be one node, has a node with GPUs that is closed to such a pod."""
+        """Return whether a domain, which may be a single node, contains a GPU node that is unschedulable for the pod."""
         topology, tree = self.topology, self.topology.tree
         vertex = trees.vertices(tree).get(domain)
         rows = range(0) if vertex is None else range(tree.first_node[vertex], tree.last_node[vertex])
@@ -127,7 +128,6 @@ class Compiled:
 
     @property
     def topology(self) -> topologies.Topology:
-        """Return the compiled fleet itself."""
         return self.scoring.topology
 
 
@@ -142,36 +142,35 @@ Value = (
 
 
 def _unheard(new_kinds: bool) -> None:
-    """Ignore that devices came or went."""
+    """Do nothing. This is the default for `Fleet.notify`."""
 
 
 def _unused(node: str) -> Iterable[tuple[str, str]]:
-    """Return that no claim has devices."""
+    """Return no devices. This is the default for `Fleet.allocated`."""
     return ()
 
 
 @dataclass(slots=True, eq=False)
 class Fleet:
-    """All nodes with their devices, as far as they are published.
+    """The inventory of all nodes and their published devices.
 
     Attributes
     ----------
     notify : callable
-        Is called by `compile` when other devices are published than before: a request may mean something else now. Its
-        argument says whether there are other kinds of devices; else the same kinds are on other nodes.
+        Called by `compile` when the published devices changed, because requests may now match other devices. The
+        argument is true if the kinds of devices changed, and false if only their nodes did.
     dirty : set of str
-        Nodes to look at again.
+        Nodes that must be decoded again.
     generation : int
-        Counts the topologies compiled.
+        The number of topologies compiled so far.
     allocated : callable
-        Returns the devices of a node that claims have, as UID of the claim and name of the device.
+        Returns the allocated devices of a node as (claim UID, device name).
     renamed : dict of node to dict of (claim, device) to UUID
-        Which GPUs claims have whose names have come to mean other ones.
+        The original GPU of each allocation whose device name now refers to a different GPU.
     in_use : Counter of (node, driver)
-        GPUs and partitions that claims have, of the drivers whose devices are planned.
+        The number of allocated GPUs and partitions, for the drivers in `options.drivers`.
     passed : Counter of node
-        GPUs that claims have for virtual machines.
-    plugins : PluginNodes
+        The number of GPUs allocated for passthrough to virtual machines.
     """
 
     options: Options = field(default_factory=Options)
@@ -193,7 +192,7 @@ class Fleet:
     _last_catalog: device_catalog.Catalog | None = None
     _in_order: list[NodeDevices] | None = field(default=None, init=False)
     _moved: bool = True
-    _kinds: Counter[Hashable] = field(default_factory=Counter)  # machines, by what they publish
+    _kinds: Counter[Hashable] = field(default_factory=Counter)  # node count per set of published devices
     _published: tuple[frozenset[Hashable], frozenset[Hashable]] = (frozenset(), frozenset())
     _stale: bool = True
     _places: node_domains.NodeDomains = field(default_factory=node_domains.NodeDomains)
@@ -214,7 +213,7 @@ class Fleet:
         self._reorder()
 
     def update(self, value: Value) -> None:
-        """Take a new or changed node, slice, taint rule or Kueue Topology."""
+        """Add or update a Node, ResourceSlice, DeviceTaintRule, DeviceClass, CSINode or Kueue Topology."""
         match value:
             case nodes.Node(name=name):
                 if (
@@ -222,7 +221,7 @@ class Fleet:
                     and name in self._facts.nodes
                     and self._facts.nodes[name].labels != value.labels
                 ):
-                    self._forget_catalog()  # slices of no node select their nodes by labels
+                    self._forget_catalog()  # slices without a node name select nodes by label
                 self._facts.nodes[name] = value
                 self.dirty.add(name)
             case resource_slices.ResourceSlice(name=name, node=owner):
@@ -237,7 +236,7 @@ class Fleet:
                 self._facts.classes[name] = value.selectors
                 self._unexamined.update(self._facts.nodes)
             case volumes.AttachLimits():
-                # A driver leaves the CSINode while its plugin restarts, and its volumes stay attached.
+                # A driver is missing from the CSINode while its plugin restarts, but its volumes stay attached.
                 away = (limit for limit in self._facts.attachable.get(value.node, ()) if limit[0] not in value.drivers)
                 self._limit(replace(value, most=tuple(sorted((*value.most, *away)))))
             case LevelOrder(name=name):
@@ -245,7 +244,7 @@ class Fleet:
                 self._reorder()
 
     def remove(self, value: Value) -> None:
-        """Forget a node, slice, taint rule or Kueue Topology."""
+        """Remove a deleted API object from the inventory."""
         match value:
             case nodes.Node(name=name):
                 self._facts.nodes.pop(name, None)
@@ -271,7 +270,7 @@ class Fleet:
                 self._reorder()
 
     def set_paths(self, paths: node_domains.Paths) -> bool:
-        """Take the domains of nodes from another fabric file; return whether it differs."""
+        """Replace the node-to-domain assignments from the fabric file, and return whether they changed."""
         if paths == self.options.paths:
             return False
         self.options, self._stale = replace(self.options, paths=paths), True
@@ -280,7 +279,7 @@ class Fleet:
     def compile(
         self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None, seed: int = 0
     ) -> Compiled:
-        """Bring the fleet up to date and return it, ready to be placed on. Bad nodes are left out, never an error."""
+        """Apply pending changes and return the inventory prepared for placement. Invalid nodes are skipped."""
         self.refresh()
         topology = self._topology
         if topology is None or self._stale:
@@ -322,13 +321,13 @@ class Fleet:
         )
 
     def device_taints(self, node: str, device: str) -> tuple[node_admission.Taint, ...]:
-        """Return the taints that keep a device from pods, as of the last compilation."""
+        """Return the taints that exclude pods from a device, as of the last `compile`."""
         return self._device_taints.get((node, device), ())
 
     def look_for(self, wanted: node_admission.Admission) -> bool:
-        """Keep the labels, and tell apart the taints, that a pod's placement depends on; return whether that is news.
+        """Start tracking the node labels and tolerations that a pod uses. Return whether more nodes became dirty.
 
-        Nodes have many labels, some of which change all the time: one that no pod asks for makes no new fleet.
+        Some node labels change constantly. Ignoring labels that no pod selects avoids needless recompilation.
         """
         labels, tolerations = wanted.keys - self._asked, set(wanted.tolerations) - self._facts.tolerations
         self._asked |= labels
@@ -341,13 +340,13 @@ class Fleet:
         return len(self.dirty) > before
 
     def refresh(self) -> None:
-        """Decode the nodes that changed; `machine`, `machines` and `catalog` are up to date then."""
+        """Decode the dirty nodes, so that `machine`, `machines` and `catalog` return current data."""
         for name in sorted(self.dirty):
             self._refresh(name)
         self.dirty.clear()
 
     def machine(self, name: str) -> NodeDevices | None:
-        """Return a node of the fleet, None for one that is unknown or left out."""
+        """Return a node's decoded devices, or None if the node is unknown or was rejected."""
         return None if name in self._places.rejected else self._decoder.machines.get(name)
 
     def lacks_driver(self, name: str) -> bool:
@@ -360,14 +359,14 @@ class Fleet:
         return any(part.driver == driver for part in self._facts.slices_of(node))
 
     def binding_conditions(self, row: claims.Allocation) -> Mapping[str, Any]:
-        """Return the fields of a device that say what its driver has to do before a pod can use it; none for most."""
+        """Return the DRA binding-condition fields of an allocated device. Most devices have none."""
         machine = self.machine(row.pool)
         contents = machine.contents if machine is not None and machine.driver_of(row.device) == row.driver else ()
         conditions = (resource_slices.binding_conditions(content).get(row.device) for content in contents)
         return next(filter(None, conditions), {})
 
     def uuids(self, claim: str, rows: Iterable[claims.Allocation]) -> str:
-        """Return the value of `names.PLANNED_GPUS` for the devices of a claim, which is given by its UID."""
+        """Build the `names.PLANNED_GPUS` value, a list of `pool/device=UUID`, for the claim with UID `claim`."""
         entries = []
         for row in rows:
             machine, former = self.machine(row.pool), self.renamed.get(row.pool, {}).get((claim, row.device))
@@ -376,7 +375,10 @@ class Fleet:
         return ",".join(entries)
 
     def count_use(self, rows: Sequence[claims.Allocation], step: int) -> bool:
-        """Take that a claim has devices (1), or had them (-1); return whether that may close or open the GPUs of a node."""
+        """Update the GPU usage counters when a claim is allocated (`step` 1) or deallocated (`step` -1).
+
+        Return whether this may change the availability of a node's GPUs.
+        """
         gpus = [
             (row.pool, row.driver) for row in rows if row.driver in self.options.drivers and gpu_sources.is_gpu(row)
         ]
@@ -385,7 +387,7 @@ class Fleet:
             if not self.in_use[key]:
                 del self.in_use[key]
         freed = {node for node, driver in gpus if (node, driver) not in self.in_use and self._has_rival(node, driver)}
-        self.dirty |= freed  # another driver may serve them now
+        self.dirty |= freed  # another driver may now serve these nodes
         beside_plugin = [
             node for node, _ in gpus if node in self._facts.nodes and plugin_nodes.advertised(self._facts.nodes[node])
         ]
@@ -402,25 +404,25 @@ class Fleet:
         return bool(passed or beside_plugin or freed or contested)
 
     def _has_rival(self, node: str, driver: str) -> bool:
-        """Return whether another planned driver has a slice for a node."""
+        """Return whether a driver in `options.drivers` other than `driver` publishes a ResourceSlice for the node."""
         parts = self._facts.slices_of(node)
         return any(part.driver != driver and part.driver in self.options.drivers for part in parts)
 
     def note_gpu(self, claim: str, row: claims.Allocation, uuid: str) -> None:
-        """Take which GPU a device was when a claim got it, unless its node is known to call it so still."""
+        """Record in `renamed` the GPU UUID that a claim was allocated, unless the device name still refers to that GPU."""
         machine = self._facts.last_whole.get(row.pool)
         if machine is None or row.pool in self.dirty or machine.uuid_of(row.device) != uuid:
             self.renamed.setdefault(row.pool, {})[claim, row.device] = uuid
 
     def machines(self) -> Iterator[NodeDevices]:
-        """Yield the nodes by name, those without devices too."""
+        """Iterate over the nodes in name order, including nodes without devices."""
         if self._in_order is None:
             machines, rejected = self._decoder.machines, self._places.rejected
             self._in_order = [machines[name] for name in sorted(machines) if name not in rejected]
         return iter(self._in_order)
 
     def catalog(self) -> device_catalog.Catalog:
-        """Return the distinct devices that the machines publish; the same object while no machine changes."""
+        """Return the catalog of distinct published devices. It is cached until a node changes."""
         if self._catalog is None:
             labels = (
                 {name: dict(node.labels) for name, node in self._facts.nodes.items()}
@@ -433,12 +435,12 @@ class Fleet:
         return self._catalog
 
     def unowned(self) -> Mapping[str, tuple[str, ...]]:
-        """Return the devices of planned drivers that lack the ownership taint, sorted, by node."""
+        """Return, per node, the sorted names of devices of supported drivers that lack Muster's ownership taint."""
         self._check_ownership()
         return self._unowned
 
     def candidates(self, selectors: tuple[str, ...]) -> ownership_rules.Candidates:
-        """Return the nodes with devices that some selectors select, by who allocates these."""
+        """Return the nodes with devices matching the CEL selectors, split by whether Muster owns the node's devices."""
         unowned = self.unowned()
         if selectors not in self._candidates:
             suiting = frozenset(_suiting_nodes(selectors, self.catalog()))
@@ -447,7 +449,7 @@ class Fleet:
         return self._candidates[selectors]
 
     def _check_ownership(self) -> None:
-        """Read the nodes again whose slices or rules have changed; `candidates` depend on the result."""
+        """Recompute the unowned devices of nodes whose slices or taint rules changed. `candidates` depends on this."""
         if not self._unchecked:
             return
         rules = list(self._facts.rules.values())
@@ -464,7 +466,7 @@ class Fleet:
         self._catalog, self._in_order, self._moved, self._candidates = None, None, True, {}
 
     def _compare_devices(self) -> None:
-        """Notify of devices that came or went since the last compilation, or changed hands."""
+        """Call `notify` if devices were added, removed or changed ownership since the last compilation."""
         unowned = self.unowned()
         if not self._moved:
             return
@@ -485,7 +487,7 @@ class Fleet:
             self.notify(self._published[0] != kinds)
 
     def offered(self, resource: str) -> int:
-        """Return the least of an extended resource that a node with GPUs has."""
+        """Return the minimum allocatable amount of an extended resource across all GPU nodes."""
         with_gpus = (machine.topology.name for machine in self.machines() if machine.topology.gpus)
         return min((dict(self._facts.nodes[name].extended).get(resource, 0) for name in with_gpus), default=0)
 
@@ -495,25 +497,25 @@ class Fleet:
 
     @property
     def limited_drivers(self) -> frozenset[str]:
-        """Return the storage drivers of which any node takes a limited number of volumes."""
+        """Return the CSI drivers that have a volume attach limit on at least one node."""
         return frozenset(driver for driver, count in self._limited.items() if count > 0)
 
     def limited(self, driver: str) -> bool:
-        """Return whether any node takes a limited number of volumes of a storage driver."""
+        """Return whether a CSI driver has a volume attach limit on at least one node."""
         return self._limited[driver] > 0
 
     def unfit(self, pod: node_admission.Admission) -> tuple[str, ...]:
-        """Return the nodes with a taint that a pod does not tolerate, also those that Kubernetes taints itself; sorted."""
+        """Return the sorted names of nodes with a taint that the pod does not tolerate, including built-in taints."""
         taints = {name: nodes.barring(node) for name, node in self._facts.nodes.items()}
         tolerated = {several: pod.tolerates(several) for several in set(taints.values())}
         return tuple(sorted(name for name, several in taints.items() if not tolerated[several]))
 
     def absent(self) -> tuple[str, ...]:
-        """Return the nodes that are only kept in case their objects come back; sorted."""
+        """Return the sorted names of deleted nodes that remain in the inventory in case they are recreated."""
         return tuple(sorted(name for name, node in self._facts.nodes.items() if node.absent))
 
     def is_absent(self, name: str) -> bool:
-        """Return whether a node is among those that `absent` returns."""
+        """Return whether a node was deleted but remains in the inventory in case it is recreated."""
         return name in self._facts.nodes and self._facts.nodes[name].absent
 
     def is_level(self, label: str) -> bool:
@@ -521,11 +523,10 @@ class Fleet:
         return label == levels.HOSTNAME or label in levels.spellings(self._places.named)
 
     def node(self, name: str) -> nodes.Node | None:
-        """Return the projection of a node."""
         return self._facts.nodes.get(name)
 
     def _limit(self, limits: volumes.AttachLimits) -> None:
-        """Take how many volumes a node attaches, and count the nodes that limit each storage driver."""
+        """Store a node's volume attach limits, and update the count of nodes that limit each CSI driver."""
         self._limited.subtract(driver for driver, _ in self._facts.attachable.pop(limits.node, ()))
         self._limited.update(driver for driver, _ in limits.most)
         if limits.most:
@@ -533,7 +534,7 @@ class Fleet:
         self.dirty.add(limits.node)
 
     def _slice_changed(self, part: resource_slices.ResourceSlice) -> None:
-        """Look at a node again, or only at what other drivers publish."""
+        """Invalidate the cached data that depends on a changed ResourceSlice."""
         self._outdate(part.node)
         if part.driver in self.options.drivers:
             self.dirty.add(part.node)
@@ -549,7 +550,7 @@ class Fleet:
         self._forget_catalog()
 
     def _reorder(self) -> None:
-        """Take the labels of levels anew; all machines keep others of their labels then."""
+        """Recompute which node labels are tracked for topology levels and selectors, and mark all nodes dirty."""
         orders = (order.labels for order in self._orders.values())
         usual = (*levels.COARSE, *levels.FINE, levels.NODE_POOL, levels.TPU_TOPOLOGY)
         self._facts.labels = frozenset(self.options.level_labels).union(usual, *orders, self._asked)
@@ -557,12 +558,12 @@ class Fleet:
         self.dirty.update(self._facts.nodes)
 
     def _outdate(self, name: str) -> None:
-        """Take note that the slices of a node, or their use, have changed."""
+        """Invalidate a node's cached device taints and third-party slices after its slices or allocations changed."""
         self._unexamined.add(name)
         self._unplanned.outdate(name)
 
     def _refresh(self, name: str) -> None:
-        """Decode one node again, and outdate what follows from it."""
+        """Decode one node again, and invalidate the caches that depend on it."""
         before, after = self._decoder.machines.get(name), self._decoder.refresh(name)
         self._outdate(name)
         self._closed.pop(name, None)
@@ -577,14 +578,14 @@ class Fleet:
         self._stale |= (before and before.topology) is not (after and after.topology)
 
     def _why_closed(self, node: nodes.Node) -> str:
-        """Return why nothing can start on a node; "" where something can."""
+        """Return the reason why a node is unschedulable, or "" if it is schedulable."""
         if node.name in self._decoder.gaps and not node.away:
             error = self._decoder.gaps[node.name]
             return WITHDRAWN if error is None else f"{FLAWED}: {error}"
         return nodes.closed(node, nodes.opened(node, self._facts.tolerations))
 
     def _compiled(self) -> topologies.Topology:
-        """Compile the tree of domains over all machines that fit into it."""
+        """Rebuild the topology tree from all nodes that have a valid position in it."""
         machines = {name: self._decoder.machines[name].topology for name in sorted(self._decoder.machines)}
         orders = [order.labels for _, order in sorted(self._orders.items())]
         before = self._places
@@ -596,7 +597,10 @@ class Fleet:
         return topologies.recompile(self._topology, tree, machines, self.generation)
 
     def _tainted(self) -> list[tuple[str, str, resource_slices.DeviceTaint]]:
-        """Return the devices that a taint keeps off, by node. What claims hold changes unannounced, so it is always read."""
+        """Return all tainted devices as (node, device, taint), sorted by node.
+
+        Allocations change without notification, so nodes whose taints may depend on them are always examined again.
+        """
         for name in sorted({*self._unexamined, *self._taints, *self.renamed, *self.passed}):
             self._taints.pop(name, None)
             machine = self.machine(name)
@@ -606,7 +610,7 @@ class Fleet:
         return [(name, *each) for name in sorted(self._taints) for each in self._taints[name]]
 
     def _unallocatable(self) -> dict[tuple[str, int], str]:
-        """Return an entry for each GPU of a device plugin that no new pod can get; the numbers only count them."""
+        """Return a reason for each unallocatable device-plugin GPU, keyed by node and a serial number (not a GPU index)."""
         missing = ((each, dict(each.unallocatable)) for each in self._decoder.machines.values() if each.unallocatable)
         return {
             (machine.topology.name, number): UNALLOCATABLE
@@ -615,7 +619,7 @@ class Fleet:
         }
 
     def _partly_closed(self) -> Iterator[tuple[tuple[str, int], str]]:
-        """Yield the GPUs (node, index) of which partitions are tainted, with words for it."""
+        """Yield ((node, GPU index), reason) for each tainted MIG partition."""
         for name, several in itertools.groupby(self._device_taints.items(), key=lambda entry: entry[0][0]):
             devices = self._decoder.machines[name].devices()
             for (_, device), (taint, *_) in several:
@@ -623,12 +627,15 @@ class Fleet:
                     yield (name, part.gpu.index), f"in the partitions with taint {node_admission.spelled(taint)}"
 
     def _gpus(self, name: str, device: str) -> Iterator[int]:
-        """Yield the GPU that a device name means, if it is a whole GPU."""
+        """Yield the GPU index of `device` on node `name`, or nothing if the device is not a whole GPU."""
         yield from (gpu.index for gpu in self._decoder.machines[name].topology.gpus if gpu.name == device)
 
 
 def _kinds(machine: NodeDevices | None) -> list[Hashable]:
-    """Return what equal machines publish, as one value; none for a node without devices, which suits no request for them."""
+    """Return a one-element list with a key that is equal for nodes with identical devices.
+
+    The list is empty for a node without devices, which cannot match any device request.
+    """
     if machine is None or not (machine.contents or machine.plugin_devices):
         return []
     return [machine.contents or (machine.topology.gpus, machine.plugin_devices)]

@@ -1,9 +1,11 @@
-"""What the machine has to know of other drivers' devices beside what planned pods ask for.
+"""Computes how many devices of third-party DRA drivers, which Muster does not allocate, are unavailable.
 
-It counts each kind of request as a resource of which all nodes have as many as the richest. The rest is reported as held:
-what a node does not publish, what taints close, and what claims have that no pod counts under that name. A device that
-several nodes publish under one name is gone on all of them once a claim has it. So is a device for which those of
-claims leave too few counters.
+The decision machine models each kind of device request as a countable resource, and assumes that every node has as many
+as the best-equipped node. The difference is reported as occupied: devices that a node does not publish, tainted
+devices, and allocated devices that no pod accounts for under that resource name.
+
+A device that several nodes publish under one name is unavailable on all of them once it is allocated. A device is also
+unavailable if other allocations have consumed the shared counters that it needs.
 """
 
 from collections import Counter
@@ -16,14 +18,14 @@ from scheduler.model import gangs, requests
 from scheduler.objects import claims, pods
 
 Counted = Callable[[str], tuple[tuple[str, int], ...]]
-"""Returns the resources that the machine counts with a pod, by its UID."""
+"""Maps a pod UID to the resources that the decision machine already charges to that pod."""
 
 Device = tuple[str, str, str]
 """Driver, pool and name."""
 
 
 def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
-    """Return by node how much of each such resource no pod can get."""
+    """Return, per node, the unavailable amount of each resource that represents third-party devices."""
     by_node = dict[str, Counter[str]]()
     supplies = list(_supplies(known))
     staying = list(_staying(known)) if supplies else []
@@ -56,7 +58,10 @@ def missing(known: world.World, counted: Counted) -> dict[str, Counter[str]]:
 
 
 def ending(known: world.World, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
-    """Return by pod UID and node how much of such resources the claims of pods have that are about to end."""
+    """Return the third-party device resources that terminating pods will free, keyed by (pod UID, node).
+
+    Resources that the decision machine already charges to the pods are omitted.
+    """
     held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(known))
     for claim in known.foreign_claims.values() if supplies else ():
         users = _users(claim, known)
@@ -78,19 +83,19 @@ def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:
 
 
 def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]) -> Counter[str]:
-    """Return by node how many suiting devices are among the blocked ones."""
+    """Count, per node, the devices of `supply` that appear in `blocked`."""
     there = supply.devices
     return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
 
 
 def doubles_text(known: world.World, gang: gangs.Gang) -> str:
-    """Say that a claim has a device which a gang may need, and which other nodes publish too; "" for none."""
+    """Return a message suffix if a device that the gang could use is allocated and published by several nodes, else ""."""
     copies = (device for supply in _asked(known, gang) for device, _ in _copies(supply, known))
     return f"; {_is_one(first)}" if (first := min(copies, default=None)) else ""
 
 
 def too_few_distinct(known: world.World, gang: gangs.Gang) -> str:
-    """Say that a gang needs more devices than there are, since several nodes publish the same; "" if it does not."""
+    """Return a message if a gang lacks devices once duplicates published by several nodes are discounted, else ""."""
     for supply in _asked(known, gang) if gang.minimum > 1 else ():
         first = (role.request for rank, role, _ in gang.ranks() if rank < gang.minimum)
         needed = sum(dict(request.resources).get(supply.resource, 0) for request in first)
@@ -107,14 +112,14 @@ def _is_one(device: Device) -> str:
 
 
 def _asked(known: world.World, gang: gangs.Gang) -> list[claim_drivers.Supply]:
-    """Return what other drivers have for a gang; nothing unless several nodes publish one device."""
+    """Return the third-party device supplies that a gang requests, or [] if no device is published by several nodes."""
     asked = {name for role in gang.roles for name, _ in role.request.resources}
     doubles = asked and known.live.catalog().doubles
     return [supply for supply in _supplies(known) if supply.resource in asked] if doubles else []
 
 
 def _supplies(known: world.World) -> Iterator[claim_drivers.Supply]:
-    """Yield what other drivers have for each kind of request that the machine counts."""
+    """Yield the matching third-party devices for each kind of request that the decision machine counts."""
     catalog = known.live.catalog()
     classes = {name: each for (_, name), each in known.store["classes"].items()}
     for kind in list(known.device_kinds) if catalog.foreign else ():
@@ -125,7 +130,7 @@ def _supplies(known: world.World) -> Iterator[claim_drivers.Supply]:
 
 
 def _copies(supply: claim_drivers.Supply, known: world.World) -> Iterator[tuple[Device, str]]:
-    """Yield the suiting devices that claims have, with each other node that publishes them too."""
+    """Yield (device, node) for each allocated device of `supply` and each other node that also publishes it."""
     doubles = known.live.catalog().doubles
     for claim in known.foreign_claims.values() if doubles else ():
         for device in ((row.driver, row.pool, row.device) for row in claim.rows or ()):
@@ -140,11 +145,11 @@ def _suited(supply: claim_drivers.Supply, device: Device, nodes: Iterable[str]) 
 
 
 def _staying(known: world.World) -> Iterator[tuple[claims.Claim, list[str]]]:
-    """Yield the claims of other drivers that keep their devices, with the UIDs of their pods that stay."""
+    """Yield each claim on third-party devices that will stay allocated, with the UIDs of its non-terminating pods."""
     for claim in known.foreign_claims.values():
         users = _users(claim, known)
         staying = [pod.uid for pod in users if _stays(pod)]
-        if staying or not (users or claim.owner.kind == "Pod"):  # else it is `ending`, or freed in a moment
+        if staying or not (users or claim.owner.kind == "Pod"):  # otherwise it is about to be deallocated
             yield claim, staying
 
 
@@ -157,7 +162,7 @@ def _stays(pod: pods.Pod) -> bool:
 
 
 def _blocked(known: world.World, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
-    """Yield node, driver and names of the devices for which those of some claims leave too few counters."""
+    """Yield (node, driver, device names) for devices whose shared counters are exhausted by the claims in `holders`."""
     layouts, held = known.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
     for claim in holders if layouts else ():
         for row in claim.rows or ():

@@ -1,7 +1,7 @@
-"""What pods and claims that are of no gang of ours hold, as events for the machine.
+"""Reports the resource usage of pods and claims outside Muster's gangs to the decision machine, as events.
 
-CPU, memory and the pod slot are held by a pod, devices by a claim, each under its own name: a claim that several pods
-share is held once, and one whose pod is not bound yet is held all the same.
+Each usage has a unique name, its "holder". A pod holds CPU, memory and a pod slot, and a claim holds devices. A shared
+claim therefore counts once, and an allocated claim counts even before its pod is bound.
 """
 
 import functools
@@ -29,36 +29,39 @@ log = structlog.get_logger()
 Taints = tuple[node_admission.Taint, ...]
 
 SLICES = 12
-"""No GPU has more memory slices."""
+"""The maximum number of MIG memory slices on any GPU."""
 
 LEAVING = "leaving"
-"""Kind of the holders that are the devices of other drivers which a pod has that ends."""
+"""The holder name prefix for third-party devices that a terminating pod still uses."""
 
 NO_ROOM = ("Insufficient ", "Too many pods")
-"""How kube-scheduler says that a node has too little of a resource for a pod."""
+"""Substrings of kube-scheduler's messages which mean that a node lacks resources for a pod."""
 
 
 @dataclass(slots=True, eq=False)
 class ForeignUsage:
-    """What was last reported of each holder, so that nothing is reported twice.
+    """Tracks the usage outside Muster's gangs that was reported to the decision machine, so that only changes are sent.
+
+    A holder is the unique name of one usage, such as `pod/UID` or `claim/UID/POOL`.
 
     Attributes
     ----------
     pools : dict of claim UID to set of str
-        Under which names a claim was reported.
+        The holder name suffixes under which each claim was reported.
     ending : dict of str to float
-        Holders that are about to give back what they hold, and since when that is known.
+        Holders that are about to free their resources, with the time when this was first seen.
     stuck : set of str
-        Holders whose pods should have ended long ago. The machine knows them by another name, and expects no room from them.
+        Holders whose pods are stuck terminating. They are reported under a new name, so that the decision machine no
+        longer expects their capacity.
     users : dict of claim UID to set of pod UID
-        For whom the claims are reserved that were reported. Where a claim does not say: the pod that it was made for, and the
-        claim itself while it is being deleted.
+        The `reservedFor` pods of each reported claim. If there are none, this is the owning pod, or the claim's own UID
+        while it is being deleted.
     attached : dict of node to set of str
-        Under which names its volumes were reported.
+        The holders of each node's volumes.
     coming : dict of str to float
-        Holders that stand in for pods which DaemonSets are about to make, and until when.
+        Placeholders for pods that DaemonSets are about to create, with their expiry times.
     _by_kind : dict of str to holders
-        Those that are reported, by the first part of their names: most are pods, and each turn asks for the others.
+        Reported holders by name prefix. Most are pods, and each loop iteration looks up the other kinds.
     """
 
     reported: dict[str, events.Occupied] = field(default_factory=dict)
@@ -75,13 +78,14 @@ class ForeignUsage:
             self._by_kind.setdefault(_kind(holder), {})[holder] = None
 
     def pod(self, pod: pods.Pod, ours: bool, live: fleet.Fleet | None = None, gang: str = "") -> Iterator[events.Event]:
-        """Yield what changed about a pod of a `gang`, or of none; `ours` if the machine holds it with that, or it is gone.
+        """Yield events for changes in the resources that a pod occupies.
 
-        A pod that has GPUs of a device plugin, on a node whose driver publishes them too, holds all GPUs of the node that
-        no other pod has: which ones it has is known to its kubelet alone.
+        `ours` means that the pod is deleted or already accounted for with its gang, so its usage is cleared. `gang`
+        names its gang, if any. A pod with device-plugin GPUs on a node where a DRA driver also publishes them occupies
+        all remaining GPUs, because only the kubelet knows which GPUs it has.
         """
         name = f"pod/{pod.uid}"
-        node = pod.node or pod.nominated or _awaiting(pod)  # others have left a nominated node for it
+        node = pod.node or pod.nominated or _awaiting(pod)  # a nominated node is reserved for the pod
         if ours or not node or pod.finished:
             yield from self._gone(name)
             return
@@ -99,26 +103,30 @@ class ForeignUsage:
             yield from self._gone(stand_in)
 
     def forget(self) -> None:
-        """Free what was reported to a machine that has ended."""
+        """Clear the record of reported usage after the decision machine was discarded."""
         for table in (self.reported, self._by_kind, self.ending, self.stuck):
             table.clear()
 
     def inherit(self, group: Sequence[events.Occupied]) -> events.Occupied:
-        """Return one event for pods that were reported to another machine, and differ only in holder and node."""
+        """Record pod usage that was reported to a previous decision machine, and merge it into one event.
+
+        The events in `group` must differ only in holder and node.
+        """
         holders = [each.holder for each in group]
         self.reported.update(zip(holders, group, strict=True))
         self._by_kind.setdefault("pod", {}).update(dict.fromkeys(holders))
         return replace(group[0], also_there=tuple([(each.holder, each.node) for each in group[1:]]))
 
     def ended(self, uids: Iterable[str]) -> Iterator[events.Event]:
-        """Yield one event for all of some pods that held anything."""
+        """Clear the usage of the given pods, and yield one `Vacated` event for all of them, if any had usage."""
         if gone := [event.holder for uid in uids for event in self._gone(f"pod/{uid}")]:
             yield events.Vacated(gone[0], tuple(gone[1:]))
 
     def expect(self, node: str, like: pods.Pod, until: float) -> Iterator[events.Event]:
-        """Yield that room is left on a node for a pod that a DaemonSet is about to make.
+        """Yield events that reserve node capacity, until time `until`, for a pod that a DaemonSet is about to create.
 
-        That pod is a guess, so the room counts as about to be free: a gang that lacks only that waits, and evicts nobody.
+        The pod is only a prediction, so the capacity counts as soon to be free: a gang that needs it waits and does not
+        preempt.
         """
         holder = _stand_in(node, like)
         self.coming[holder] = until
@@ -126,13 +134,13 @@ class ForeignUsage:
         yield events.Ending(holder)
 
     def not_coming(self, now: float) -> Iterator[events.Event]:
-        """Yield the end of the room that was left for pods which have not come in time."""
+        """Yield events that free the expired reservations for DaemonSet pods that were never created."""
         for holder in [holder for holder, until in self.coming.items() if until <= now]:
             del self.coming[holder]
             yield from self._gone(holder)
 
     def claim(self, claim: claims.Claim, ours: bool, live: fleet.Fleet) -> Iterator[events.Event]:
-        """Yield what changed about a claim, pool by pool."""
+        """Yield events for changes in the devices that a claim occupies in each pool. `ours` clears its usage."""
         pools = {} if ours or claim.rows is None else by_pool(claim.rows)
         prefix, had = f"claim/{claim.uid}/", self.pools.pop(claim.uid, frozenset())
         apart = {
@@ -164,14 +172,14 @@ class ForeignUsage:
     def volumes(
         self, node: str, used: Mapping[str, int], unused: Iterable[tuple[str, str]], now: float
     ) -> Iterator[events.Event]:
-        """Yield what changed about the volumes of a node that no pod counts.
+        """Yield events for changes in a node's attached volumes that are not charged to any pod.
 
         Parameters
         ----------
         used : mapping of resource to int
-            Those that pods use.
+            The number of volumes that are in use.
         unused : iterable of (str, resource)
-            Those that are about to be detached, by name.
+            The volumes that are about to be detached, by name.
         """
         held: dict[str, tuple[tuple[str, int], ...]] = {
             f"{foreign_pods.DETACHING}/{node}/{name}": ((resource, 1),) for name, resource in unused
@@ -186,7 +194,7 @@ class ForeignUsage:
             yield from self._gone(holder)
 
     def foreign_devices(self, missing: Mapping[str, Mapping[str, int]]) -> Iterator[events.Event]:
-        """Yield what changed about the devices of other drivers that no pod can get, by node and resource."""
+        """Yield events for changes in unavailable third-party devices. `missing` has amounts by node and resource."""
         names = {f"devices/{node}": node for node in sorted(missing)}
         yield from self._all_gone("devices", names)
         for holder, node in names.items():
@@ -194,7 +202,7 @@ class ForeignUsage:
             yield from self._there(holder, node, use)
 
     def leaving_devices(self, held: Mapping[tuple[str, str], Mapping[str, int]], now: float) -> Iterator[events.Event]:
-        """Yield what changed about the devices of other drivers that ending pods have, by pod UID and node."""
+        """Yield events for changes in the third-party devices of terminating pods. `held` is keyed by (pod UID, node)."""
         names = {f"{LEAVING}/{uid}/{node}": (uid, node) for uid, node in sorted(held)}
         yield from self._all_gone(LEAVING, names)
         for holder, (uid, node) in names.items():
@@ -203,12 +211,13 @@ class ForeignUsage:
             yield from self._terminating((holder,), now)
 
     def ends(self, moved: Iterable[str], leaves: Callable[[str], bool], now: float) -> Iterator[events.Event]:
-        """Yield what is about to be free now that something happened to some pods.
+        """Yield `Ending` events for the changed pods in `moved` that are terminating, and for claims that they will free.
 
         Parameters
         ----------
         leaves : callable
-            Whether a pod, by UID, is being deleted, has finished or is gone. Its claims stay allocated for a moment after that.
+            Returns whether the pod with a given UID is terminating, finished or deleted. Its claims stay allocated
+            briefly afterwards.
         """
         left = set(filter(leaves, moved))
         if not left:
@@ -220,46 +229,49 @@ class ForeignUsage:
         yield from self._terminating(holders, now)
 
     def _terminating(self, holders: Iterable[str], now: float) -> Iterator[events.Event]:
-        """Yield that what some holders have is about to be free, once for each."""
+        """Yield an `Ending` event for each reported holder that is not yet marked as terminating or stuck."""
         for holder in sorted(holders):
             if holder in self.reported and holder not in self.stuck and holder not in self.ending:
                 self.ending[holder] = now
                 yield events.Ending(holder)
 
     def users_of(self, holder: str) -> frozenset[str]:
-        """Return the pods by UID that have to go before a holder gives back what it holds; a volume stands for its own."""
+        """Return the UIDs of the pods that must terminate before a holder's resources are freed.
+
+        For a detaching volume, the result contains the node name instead.
+        """
         kind, uid, *_ = holder.split("/")
         return (
             frozenset((uid,)) if kind in ("pod", LEAVING, foreign_pods.DETACHING) else self.users.get(uid, frozenset())
         )
 
     def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
-        """Yield that what some holders have is not about to be free after all."""
+        """Mark holders as stuck, and yield events so that the decision machine stops expecting their resources to free up."""
         for holder in sorted(holders):
             self.ending.pop(holder, None)
             before = self.reported[holder]
             self.stuck.add(holder)
             self.reported[holder] = replace(before, holder=self._called(holder))
-            yield from (self.reported[holder], events.Vacated(before.holder))  # in this order nothing is free meanwhile
+            yield from (self.reported[holder], events.Vacated(before.holder))  # occupy first, so nothing is free
 
     def unreleased(self) -> set[tuple[str, str]]:
-        """Return the claims that are `stuck`, each as a pool of it and its UID."""
+        """Return (node, claim UID) for each claim that is stuck waiting for deallocation."""
         claims = (holder for holder in self.stuck if holder.startswith("claim/"))
         return {(self.reported[holder].node, holder.split("/")[1]) for holder in claims}
 
     def _called(self, holder: str) -> str:
-        """Return what the machine calls a holder."""
+        """Return the name under which a holder is reported to the decision machine."""
         return f"stuck/{holder}" if holder in self.stuck else holder
 
     def conflicts(self, closed: Mapping[tuple[str, str], snapshots.Grant]) -> Iterator[events.Event]:
-        """Yield what changed about devices (node, name) that are given out twice: what is left of them is given to no pod."""
+        """Yield events that block double-allocated devices, keyed by (node, name), and unblock resolved conflicts."""
         names = {f"conflict/{node}/{name}": (node, held) for (node, name), held in closed.items()}
         yield from self._all_gone("conflict", names)
         for holder, (node, held) in names.items():
             yield from self._there(holder, node, held)
 
     def uncounted(self, machines: Iterable[nodes.NodeTopology]) -> Iterator[events.Event]:
-        """Yield that nothing of some machines is free until the claims on them are counted, and that others are counted."""
+        """Yield events that block all accelerators of nodes whose claims are not counted yet, and unblock other nodes."""
         names = {f"uncounted/{machine.name}": machine for machine in machines}
         yield from self._all_gone("uncounted", names)
         for holder, machine in names.items():
@@ -271,9 +283,9 @@ class ForeignUsage:
             yield from self._there(holder, machine.name, use)
 
     def taints(self, tainted: Iterable[tuple[str, str]], live: fleet.Fleet) -> Iterator[events.Event]:
-        """Yield what changed about devices (node, name) that no pod holds and only pods that tolerate their taints may have.
+        """Yield events that restrict unallocated tainted devices, given as (node, name), to pods that tolerate the taints.
 
-        What a device plugin can't allocate is held in the same way, for no pod to have.
+        Devices that a device plugin reports as unallocatable are blocked for all pods.
         """
         names = {f"taint/{node}/{name}": (node, name) for node, name in tainted}
         short = {unallocatable(each.topology.name): each for each in live.machines() if each.unallocatable}
@@ -295,14 +307,14 @@ class ForeignUsage:
                 yield from self._there(holder, node, held, live.device_taints(node, name), profile=profile)
 
     def _all_gone(self, kind: str, but: Container[str]) -> Iterator[events.Event]:
-        """Yield the end of all holders of a kind but some."""
+        """Yield `Vacated` for every holder whose name has the prefix `kind`, except the holders in `but`."""
         for gone in [name for name in self._by_kind.get(kind, ()) if name not in but]:
             yield from self._gone(gone)
 
     def _there(
         self, holder: str, node: str, use: snapshots.Grant, taints: Taints = (), **more: Any
     ) -> Iterator[events.Event]:
-        """Yield that something is held, unless that was said; `more` as in `Occupied`."""
+        """Yield an `Occupied` event unless the same one was already reported. `more` sets further event fields."""
         there = events.Occupied(self._called(holder), node, use, taints, **more)
         if self.reported.get(holder) != there:
             self.reported[holder] = there
@@ -319,7 +331,7 @@ class ForeignUsage:
 
 
 def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
-    """Yield events in their order, with one for those that follow each other and differ only in holder and node."""
+    """Merge consecutive `Occupied` events that differ only in holder and node, preserving the order of events."""
     for _, run in itertools.groupby(follows, _what_is_held):
         first, *others = run
         if others and isinstance(first, events.Occupied):
@@ -343,21 +355,24 @@ def _use(pod: pods.Pod) -> snapshots.Grant:
     return _grant(pod.cpu_milli, pod.memory_mib, pod.resources + pod.extended)
 
 
-@functools.lru_cache(maxsize=1024)  # the replicas of a workload share one
+@functools.lru_cache(maxsize=1024)  # replicas of a workload share one grant object
 def _grant(cpu_milli: int, memory_mib: int, others: tuple[tuple[str, int], ...]) -> snapshots.Grant:
     counted = tuple(sorted((name, count) for name, count in others if count))
     return snapshots.Grant(0, cpu_milli=cpu_milli, memory_mib=memory_mib, resources=counted)
 
 
 def unallocatable(node: str) -> str:
-    """Return the name of the holder of what the device plugins of a node can't allocate."""
+    """Return the holder name under which a node's unallocatable device-plugin devices are reported."""
     return f"taint/{node}"
 
 
 def with_plugin_devices(
     use: snapshots.Grant, machine: node_devices.NodeDevices, amounts: plugin_resources.Amounts
 ) -> snapshots.Grant:
-    """Return a grant that has some extended resources as devices of a plugin's node; its mask only counts the GPUs."""
+    """Return a copy of `use` in which the device-plugin resources in `amounts` count as devices of the node.
+
+    The GPU mask only encodes the number of GPUs, not their identity.
+    """
     own = {name: count for name, count in amounts if name in dict(machine.plugin_devices)}
     others = tuple(each for each in use.resources if each[0] not in own)
     gpus = min(own.pop(machine.gpu_resource, 0), len(machine.topology.gpus))
@@ -366,7 +381,7 @@ def with_plugin_devices(
 
 
 def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[str, ...]:
-    """Return the names under which some pods and claims are reported while they are of no gang with a plan."""
+    """Return the sorted holder names under which pods and claims are reported while they are not part of a placed gang."""
     allocated = {f"claim/{claim.uid}/{row.pool}" for claim in own for row in claim.rows or ()}
     return tuple(sorted({f"pod/{pod.uid}" for pod in running} | allocated))
 
@@ -376,10 +391,10 @@ def _stand_in(node: str, pod: pods.Pod) -> str:
 
 
 def _awaiting(pod: pods.Pod) -> str:
-    """Return the node for which a DaemonSet has made a pod that can still get it, "" for other pods.
+    """Return the target node of a pending DaemonSet pod for which capacity should be reserved, or "" for other pods.
 
-    Such a pod can run nowhere else, and on a new node gangs that have waited would be quicker. One for which the room did not
-    suffice keeps none: it may never fit. One with claims is planned as any other.
+    Such a pod can run nowhere else, and queued gangs would fill a new node first. Nothing is reserved once the pod has
+    failed to fit, because it may never fit. A pod with claims is planned like any other.
     """
     if pod.owner.kind != "DaemonSet" or pod.claims or pod.gates or pod.deleting:
         return ""
@@ -387,10 +402,11 @@ def _awaiting(pod: pods.Pod) -> str:
 
 
 def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Iterator[tuple[str, tuple[int, int]]]:
-    """Yield the tainted partitions of a machine by name, each with its GPU and the memory slice that is held to close it.
+    """Yield (name, (GPU index, slice bit)) for each tainted partition: the memory slice to occupy in order to block it.
 
-    One slice keeps a partition from pods. It is the one that the fewest untainted partitions need: a driver taints all that
-    overlap a faulty instance, the one that spans the GPU too, and the other memory is sound.
+    Occupying one slice is enough, so the slice that the fewest untainted partitions need is chosen. A driver taints
+    every partition that overlaps a faulty instance, including the full-GPU one, although the remaining memory is
+    healthy.
     """
     parts = {name: part for name, part in machine.devices().items() if isinstance(part, Partition)}
     tainted = {name: part for name, part in parts.items() if live.device_taints(machine.topology.name, name)}
@@ -407,9 +423,10 @@ def _memory_slices(part: Partition) -> range:
 
 
 def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:
-    """Return whether a pod has GPUs of a device plugin, which may have left the node: the pod runs on.
+    """Return whether a pod uses GPUs from a device plugin, even if the plugin has since been removed from its node.
 
-    Such a node still names the resource, with 0. Where it names none, the kubelet starts the pod without GPUs.
+    Such a node still lists the resource with a count of 0. If the node does not list it, the kubelet starts the pod
+    without GPUs.
     """
     if not pod.extended:
         return False
@@ -427,7 +444,7 @@ def by_pool(rows: Iterable[Allocation]) -> dict[str, list[Allocation]]:
 
 
 def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> snapshots.Grant | None:
-    """Return allocated devices of a machine as a grant without CPU and pod slot; None for devices that are not ours."""
+    """Convert the allocations on a node to a devices-only grant. Return None if none is in Muster's inventory."""
     mine = [row for row in rows if row.driver == machine.driver_of(row.device) and row.pool == machine.topology.name]
     known = machine.devices()
     strange = [
@@ -444,7 +461,7 @@ def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> sn
 
 
 def has_unequal_shares(machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]) -> bool:
-    """Return whether some devices are more of one GPU of a machine than of another, which no grant can say."""
+    """Return whether allocations take different fractions of different GPUs, which a single grant cannot represent."""
     return len(set(_milli_by_gpu(machine, rows).values())) > 1
 
 
@@ -459,10 +476,10 @@ def _milli_by_gpu(machine: node_devices.NodeDevices | None, rows: Iterable[Alloc
 def _further_shares(
     machine: node_devices.NodeDevices | None, rows: list[Allocation]
 ) -> tuple[list[Allocation], dict[str, snapshots.Grant]]:
-    """Part the rows of a claim with shares of several GPUs: those that one grant can hold, and a grant for each other GPU.
+    """Split a claim with shares of several GPUs into the rows that fit one grant, and a grant for each further GPU.
 
-    A grant has the same part of each of its GPUs, and the machine counts nothing of one that has less left. A share
-    that names no milli counts as its whole GPU, of which others may have a part too.
+    A grant has the same fraction of each of its GPUs, and the decision machine ignores a GPU with less than that left.
+    A share without a milli amount counts as the whole GPU, which other claims may also use.
     """
     milli = _milli_by_gpu(machine, rows) if len(rows) > 1 else {}
     unsized = any(row.share_id and MILLI not in dict(row.consumed) for row in rows)
@@ -475,9 +492,9 @@ def _further_shares(
 def unpublished(
     machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]
 ) -> Iterator[tuple[str, snapshots.Grant]]:
-    """Yield by the name of a GPU what may overlap its partitions that are allocated and published no more.
+    """Yield (GPU name, grant) to block the memory of partitions that are still allocated but no longer published.
 
-    That is all of the GPU where the name of such a partition does not tell its memory slices.
+    The whole GPU is blocked if the memory slices cannot be derived from the partition's name.
     """
     if machine is None:
         return
@@ -495,14 +512,14 @@ def unpublished(
 
 
 def _slices_named(gpu: Gpu, name: str) -> int:
-    """Return the slices of a partition by its name; 0 for a profile that neither the GPU nor its product is known to have."""
+    """Return the memory-slice mask of the named partition, or 0 if it matches no MIG profile of the GPU or its model."""
     profiles = (*gpu.model.mig, *gpu_models.named(gpu.model.name).mig)
     possible = (Partition(gpu, profile, start) for profile in profiles for start in range(SLICES))
     return next((part.slices for part in possible if name in part.names), 0)
 
 
 def grant(machine: nodes.NodeTopology, held: AllocatedHolding) -> snapshots.Grant:
-    """Return what is held as a grant without CPU, memory and pod slot."""
+    """Convert allocated devices to a grant that has no CPU, memory or pod slot."""
     kinds = sorted(machine.accelerators[index].kind for index in held.accelerators)
     return snapshots.Grant(
         0,

@@ -1,4 +1,4 @@
-"""Which pods make which gang, which claims they have, and which gangs a change concerns."""
+"""Indexes pods by gang, and maps each watch event to the gangs that must be reconciled."""
 
 import operator
 from collections import Counter, defaultdict
@@ -20,25 +20,25 @@ Entry = TypeVar("Entry")
 
 @dataclass(slots=True, eq=False)
 class GangIndex:
-    """Pods by gang.
+    """An index of pods by gang, together with the work queue of gangs to reconcile.
 
     Attributes
     ----------
     dirty : dict of key to Identity
-        Gangs to look at again, in the order of what happened.
+        Gangs to reconcile, in the order of their events.
     starting : dict of key to dict of UID to Pod
-        Pods that run, and of which nothing has changed but `pods.PROGRESS`. Their gangs are what they were.
-        Also those whose ungating or binding `progress` defers.
+        Updated pods that did not make their gang dirty: running pods that changed only in `pods.PROGRESS` fields, and
+        pods whose ungating or binding `progress` defers.
     subscriptions : Subscriptions
-        What else the gangs depend on.
+        Other cluster changes that the gangs depend on.
     objects : Objects
-        What operators read of the cluster.
+        The read-only view of the cluster that operators use.
     tiers : Counter of (int, str)
-        The objects of `Affects.TIERS` by number and name of their tiers.
+        The number of `Affects.TIERS` objects, by tier number and tier name.
     levels : frozenset of str
-        All spellings of the fleet's levels.
+        Every name and label that identifies a topology level.
     derived : dict of key to Derivation
-        The last one of each gang that has pods.
+        The latest derivation of each gang that has pods.
     """
 
     dirty: dict[str, observed_gangs.Identity] = field(default_factory=dict)
@@ -61,10 +61,10 @@ class GangIndex:
     _named: dict[tuple[str, str], set[str]] = field(default_factory=lambda: defaultdict(set))
     _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
-    _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without bystanders
+    _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without `_is_bystander` pods
 
     def change(self, change: mirror.Change) -> None:
-        """Take note of a change of any kind."""
+        """Update the indexes for a changed object of any kind, and queue the affected gangs for reconciliation."""
         self._notify(change)
         match change.kind:
             case "pods":
@@ -81,7 +81,7 @@ class GangIndex:
                 self._workload(change)
             case "workloads.raw":
                 self._mark(self._named.get(change.key, ()))
-            case "priorityclasses":  # a PodGroup may name it
+            case "priorityclasses":  # a PodGroup may reference the class
                 self._mark_grouped()
             case "statefulsets" if change.before is not None and change.before != change.after:
                 self._mark(self._ending_in(change.key[0]))
@@ -109,7 +109,10 @@ class GangIndex:
                 self._tier(change)
 
     def _workload(self, change: mirror.Change) -> None:
-        """Take note of a Workload of Kueue. An elastic job has one for each size, and its pods may name an old one."""
+        """Handle a changed Kueue Workload: track the pod quota of elastic jobs, and queue the affected gangs.
+
+        An elastic job has one Workload for each size, and its pods may reference an old one.
+        """
         (namespace, name), before, after = change.key, change.before, change.after
         if before and _concerns_pods(before, after):
             self._mark(self._heeded_in(namespace))
@@ -125,20 +128,23 @@ class GangIndex:
         self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
 
     def _tier(self, change: mirror.Change) -> None:
-        """Count an object of a tier; the first and the last of a tier may change what the number in a PodGroup means."""
+        """Update the object count of a network tier, and queue all PodGroup gangs if a tier appeared or disappeared.
+
+        That can change the meaning of a tier number in a PodGroup.
+        """
         before = self.tiers
         self.tiers = before + Counter(filter(None, [change.after])) - Counter(filter(None, [change.before]))
         if self.tiers.keys() != before.keys():
             self._mark_grouped()
 
     def note_levels(self, spellings: Iterable[str]) -> None:
-        """Take the levels of the fleet: a tier or a layer may be one now, or no more."""
+        """Store the current topology level names, and queue all PodGroup gangs if the names changed."""
         before, self.levels = self.levels, frozenset(spellings)
         if before != self.levels:
             self._mark_grouped()
 
     def served(self, kind: str) -> None:
-        """Take note that a kind is watched from now on, or no more: the pods of such a PodGroup or owner may change gangs."""
+        """Reassign pods to gangs after the API server started or stopped serving a PodGroup or owner kind."""
         if any(group.watch.store == kind for group in operators.registry().groups_by_key.values()):
             self._regroup({key for keys in self._grouped.values() for key in keys})
         for each in operators.registry().workloads.values():
@@ -147,35 +153,38 @@ class GangIndex:
                 self._regroup([key for key, pod in every if each.owner_name(pod) or _has_any(pod, each.grouping_keys)])
 
     def naming(self, namespace: str, group: str) -> list[pods.Pod]:
-        """Return the pods that name a group of another scheduler, also those that start alone."""
+        """Return the pods that reference another scheduler's pod group, including pods that are placed individually."""
         return [self._members[self._identity[key].key][key] for key in sorted(self._naming(namespace, group))]
 
     def members(self, gang: str) -> list[pods.Pod]:
-        """Return the pods of a gang that exist, in the order of their names."""
+        """Return the existing pods of a gang, sorted by name."""
         return [pod for _, pod in sorted(self._members.get(gang, {}).items())]
 
     def identities(self) -> list[observed_gangs.Identity]:
-        """Return all gangs that have pods, by name."""
+        """Return all gangs that have pods, sorted by key."""
         return [identity for _, identity in sorted(self._known.items())]
 
     def heeded(self) -> list[observed_gangs.Identity]:
-        """Return the same without the lone pods that ask nothing of Muster; most pods of a cluster are such."""
+        """Return all gangs sorted by key, except standalone pods that need nothing from Muster (most pods in a cluster)."""
         return [identity for _, identity in sorted(self._heeded.items())]
 
     def mark(self, gang: str) -> None:
-        """Have a gang looked at again."""
+        """Queue a gang for reconciliation."""
         self._mark((gang,))
 
     def defer_until_bound(self, gang: str) -> bool:
-        """Have a gang looked at when its pods are bound, or soon; return False if it waits for more than that."""
+        """Defer a gang's reconciliation until its pods are bound or a short timer expires.
+
+        Return False, without deferring, unless binding is all that the gang waits for.
+        """
         return self.progress.defers_until_bound(gang, self._members.get(gang, {}))
 
     def mark_all(self) -> None:
-        """Have every gang looked at again."""
+        """Queue every gang that is relevant to Muster for reconciliation."""
         self._mark(list(self._heeded))
 
     def announce(self, kind: str) -> None:
-        """Take note of a change that no watch reports; `subscriptions` has their kinds."""
+        """Notify subscribed gangs of an internal change that no watch reports. `subscriptions` defines the kinds."""
         self._notify(mirror.Change(kind, ("", ""), None, None))
 
     def _notify(self, change: mirror.Change) -> None:
@@ -185,12 +194,12 @@ class GangIndex:
         )
 
     def unsubscribe_started(self, gang: str) -> None:
-        """End the subscriptions of a gang without pending pods, or every pod that comes would have it evaluated again."""
+        """Remove a gang's subscriptions once it has no pending pods, so that new pods stop triggering its reconciliation."""
         if gang in self.subscriptions and all(pod.phase != "Pending" for pod in self._members[gang].values()):
             self.subscriptions.remove(gang)
 
     def mark_waiting(self, new_kinds: bool) -> None:
-        """Take note that other devices are published; `new_kinds` of them may suit any gang with an unbound pod."""
+        """Notify subscribers that the published devices changed. With `new_kinds`, queue every gang with an unbound pod."""
         self._mark(list(filter(self._waits, self._heeded)) if new_kinds else ())
         self.announce(PUBLISHED_DEVICES)
 
@@ -198,39 +207,41 @@ class GangIndex:
         return any(not pod.node for pod in self._members.get(gang, {}).values())
 
     def for_question(self) -> "GangIndex":
-        """Return a copy for reading gangs that do not exist; it can't follow changes."""
+        """Return a shallow copy to which what-if queries can add hypothetical gangs. It must not be fed watch events."""
         identity, members = dict(self._identity), dict(self._members)
         return replace(self, dirty={}, subscriptions=Subscriptions(), _identity=identity, _members=members)
 
     def suppose(self, gang: observed_gangs.Identity, members: Iterable[pods.Pod]) -> None:
-        """Have a copy `for_question` take some pods for all pods of a gang."""
+        """Set the pods of a hypothetical gang. Call this only on a copy from `for_question`."""
         self._members[gang.key] = {(pod.namespace, pod.name): pod for pod in members}
         self._identity.update(dict.fromkeys(self._members[gang.key], gang))
 
     def gang_of(self, key: mirror.Key) -> observed_gangs.Identity | None:
-        """Return the gang of a pod by the pod's key."""
         return self._identity.get(key)
 
     def single(self, namespace: str, group: str) -> str:
-        """Return the name of a pod that Kueue counts in a pod group, and that is placed alone; "" for none."""
+        """Return the name of a pod that is in a Kueue pod group but is placed as a standalone pod, or "" if there is none."""
         return min(self._single.get((namespace, group), ()), default="")
 
     def sharing(self, namespace: str, group: str) -> list[list[pods.Pod]]:
-        """Return the pods of a group by gang, if they are of several; `group` as `group_rules.key_of` says it."""
+        """Return a pod group's pods, one list per gang, or [] unless the group spans several gangs.
+
+        `group` is a key from `group_rules.key_of`.
+        """
         gangs = self._sharing.get((namespace, group), ())
         several = sorted(gangs) if len(gangs) > 1 else []
         return [[pod for pod in self._members[gang].values() if group_rules.key_of(pod) == group] for gang in several]
 
     def labelled(self, store: str, namespace: str, value: str) -> list[mirror.Key]:
-        """Return the objects of a store whose `WatchedKind.label` has a value."""
+        """Return the sorted keys of the objects in a store and namespace whose `WatchedKind.label` has the given value."""
         return sorted(self._labelled.get((store, namespace, value), ()))
 
     def granted(self, namespace: str, uid: str) -> int:
-        """Return for how many pods an elastic job has quota in Kueue; 0 for another job."""
+        """Return the number of pods for which an elastic job has Kueue quota, or 0 if the job is not elastic."""
         return max((count for _, count in self._granted.get((namespace, uid), ())), default=0)
 
     def users(self, claim: claims.Claim) -> list[mirror.Key]:
-        """Return the pods that name a claim, and the one that it was made for."""
+        """Return the keys of the pods that reference a claim or own it."""
         users = {*self._users.get((claim.namespace, claim.name), ())}
         return sorted(users | ({(claim.namespace, claim.owner.name)} if claim.owner.kind == "Pod" else set()))
 
@@ -239,7 +250,10 @@ class GangIndex:
         return {key for each in spellings for key in self._grouped.get((namespace, each), ())}
 
     def _pod_group(self, change: mirror.Change) -> None:
-        """Take note of a PodGroup of another scheduler; the coscheduling plugin rewrites the status for each pod."""
+        """Queue the gangs affected by another scheduler's PodGroup, and regroup its pods unless only its status changed.
+
+        The coscheduling plugin rewrites the status for each pod.
+        """
         before, after = (
             item and (item.get("spec"), outlines.annotations(item), outlines.labels(item))
             for item in (change.before, change.after)
@@ -252,7 +266,7 @@ class GangIndex:
         return [key for key, identity in self._heeded.items() if identity.namespace == namespace]
 
     def _ending_in(self, namespace: str) -> list[str]:
-        """Return the gangs of a namespace of which a pod is being deleted."""
+        """Return the gangs in a namespace that have a terminating pod."""
         there = self._heeded_in(namespace)
         return [key for key in there if any(pod.deleting for pod in self._members.get(key, {}).values())]
 
@@ -265,9 +279,9 @@ class GangIndex:
         old, new = self._identity.pop(key, None), None
         if old is not None and after is not None and _has_only_progressed(before, after):
             new = old
-        elif after is not None:  # it exists, so its set has numbered it or never will
+        elif after is not None:  # the pod exists, so its controller has given it an index or never will
             new = identities.gang_of(after, self.objects) or identities.standalone(*key)
-        if old is not None and before is not None:  # what is known of its start is outdated
+        if old is not None and before is not None:  # the entry in `starting` is outdated
             self.starting.get(old.key, {}).pop(before.uid, None)
         had, has = _for_quorum(before), _for_quorum(after)
         if had:
@@ -324,7 +338,7 @@ class GangIndex:
         return only_placed and self.progress.defers_pod(gang, before, after, self._members[gang])
 
     def _count_sharing(self, pod: pods.Pod | None, gang: observed_gangs.Identity | None, change: int) -> None:
-        """Count a pod of a group, and have the other gangs of that group looked at again: its minimum is for all."""
+        """Adjust a gang's pod count within a pod group, and queue the group's other gangs, which share its minimum."""
         if pod is None or gang is None or gang.kind == "Pod" or not (name := group_rules.key_of(pod)):
             return
         group = pod.namespace, name
@@ -337,7 +351,11 @@ class GangIndex:
         self._mark([other for other in gangs if other != gang.key])
 
     def _count_single(self, pod: pods.Pod | None, exists: bool) -> None:
-        """Take note of a lone pod of a pod group of Kueue; the gang of the others depends on whether there is any."""
+        """Add or remove a standalone pod in the index of its Kueue pod group.
+
+        The gang of the group's other pods depends on whether such a pod exists, so it is queued when that may have
+        changed.
+        """
         name = identities.kueue_group_of(pod) if pod is not None else ""
         if pod is None or not name:
             return
@@ -350,7 +368,7 @@ class GangIndex:
             self._mark(self._named.get(group, ()))
 
     def _relabel(self, watch: watched_kinds.WatchedKind[Any], change: mirror.Change) -> None:
-        """Index an object that names its owner in a label, and have the gangs of that owner evaluated again."""
+        """Index an object by the label that names its owner, and queue that owner's gangs."""
         had, has = (
             (change.key[0], outlines.labels(item or {}).get(watch.label, "")) for item in (change.before, change.after)
         )
@@ -360,14 +378,14 @@ class GangIndex:
         self._mark(self._named.get(has if change.after is not None else had, ()))
 
     def _regroup(self, keys: Collection[mirror.Key]) -> None:
-        """Find out anew of which gangs some pods are, and have these looked at again."""
+        """Recompute which gang each of the given pods belongs to, and queue those gangs."""
         for key in sorted(keys):
             pod = self._members[self._identity[key].key][key]
             self._pod(key, pod, pod)
             self._mark((self._identity[key].key,))
 
     def _of_template(self, namespace: str, template: str) -> set[str]:
-        """Return the gangs with a pod whose claim is made from a template."""
+        """Return the gangs with a pod that uses the given ResourceClaimTemplate."""
         return {
             key
             for key in self._heeded_in(namespace)
@@ -377,7 +395,7 @@ class GangIndex:
         }
 
     def _beside(self, namespace: str, pod: pods.Pod | None) -> None:
-        """Have the gangs looked at again whose pods name a claim that a pod which came, went or changed names too."""
+        """Queue the gangs of all pods that share a ResourceClaim with `pod`."""
         common = [ref.claim for ref in pod.claims if pod.group or not ref.template] if pod else []
         for claim in filter(None, common):
             for user in self._users.get((namespace, claim), ()):
@@ -399,7 +417,10 @@ class GangIndex:
                 _discard(self._linking, group, gang.key)
 
     def _claim(self, change: mirror.Change) -> None:
-        """Have the gangs of a claim looked at again; a new one counts for its pod only when that names it."""
+        """Queue the gangs whose pods use a changed claim, unless the event can be deferred.
+
+        A new, unallocated claim only affects its owning pod once that pod references it.
+        """
         key, claim = change.key, change.after or change.before
         owners = () if change.before is None and claim.rows is None else ((key[0], claim.owner.name),)
         for user in (*self._users.get(key, ()), *owners):
@@ -413,19 +434,19 @@ class GangIndex:
 
 
 def _is_bystander(pod: pods.Pod | None) -> bool:
-    """Return whether a pod asks nothing of Muster, whatever becomes of it; most pods of a cluster are such."""
+    """Return whether a pod needs nothing from Muster: no claims, extended resources, gates or Muster annotations."""
     if pod is None or pod.claims or pod.extended or pod.gates:
         return False
     return not any(key.startswith(names.PREFIX) for key in pod.annotations)
 
 
 def _has_only_progressed(before: pods.Pod | None, after: pods.Pod) -> bool:
-    """Return whether a pod has changed, but in nothing that says of which gang it is."""
+    """Return whether an unfinished pod changed only in status, claims or node, so that its gang stays the same."""
     return before is not after and not after.finished and _alike(before, after, *pods.STATUS, "claims", "node")
 
 
 def _got_claims(before: pods.Pod, after: pods.Pod) -> bool:
-    """Return whether all that has happened to a pod is that the claim controller has named its claims."""
+    """Return whether the only change to a pod is that the claim controller filled in the names of its claims."""
     return not all(ref.claim for ref in before.claims) and _alike(before, after, "version", "claims")
 
 
@@ -434,12 +455,12 @@ def _has_any(pod: pods.Pod, labels: Iterable[str]) -> bool:
 
 
 def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:
-    """Return the linked groups that a gang is made of."""
+    """Return the keys of the linked pod groups that together form a gang."""
     return [(gang.namespace, name) for name in operators.of(gang).linked_groups(gang)]
 
 
 def _policy(pool: Any) -> Any:
-    """Return what decides about the replicas of a pool: whom it selects and keeps; None for one that is not there."""
+    """Return an InferencePool's selector and warm-replicas annotation, or None if the pool does not exist."""
     return pool and (
         (pool.get("spec") or {}).get("selector"),
         (pool["metadata"].get("annotations") or {}).get(names.WARM),
@@ -447,7 +468,7 @@ def _policy(pool: Any) -> Any:
 
 
 def _discard(index: dict[Key, set[Entry]], key: Key, entry: Entry) -> None:
-    """Take an entry out of an index, and its key with the last one."""
+    """Remove `entry` from the set `index[key]`, and delete the key if the set becomes empty."""
     users = index.get(key, set())
     users.discard(entry)
     if not users:
@@ -455,7 +476,7 @@ def _discard(index: dict[Key, set[Entry]], key: Key, entry: Entry) -> None:
 
 
 def _alike(before: Any, after: Any, *but: str) -> bool:
-    """Return whether an object is what it was but for some fields, which say nothing about its gang."""
+    """Return whether two dataclass instances are equal except for the fields in `but`. False if either is None."""
     if before is None or after is None:
         return False
     kind: type = type(before)
@@ -469,7 +490,7 @@ def _fields_but(kind: type, but: tuple[str, ...]) -> Callable[[Any], Any]:
 
 
 def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
-    """Return the group of a pod, and what other gangs of that group read of it; None for a pod of no group."""
+    """Return (group key, is finished, is placed), which is all that a group's quorum needs from a pod. None if ungrouped."""
     if pod is None:
         return None
     group = group_rules.key_of(pod) or group_rules.marked(group_labels.written_name(pod.labels, pod.annotations))
@@ -477,14 +498,17 @@ def _for_quorum(pod: pods.Pod | None) -> tuple[str, bool, bool] | None:
 
 
 def _elastic_pods(workload: kueue.Workload | None) -> int:
-    """Return the pods of an elastic Workload with quota, else 0. Kueue lets them in before its checks have answered."""
+    """Return the pod count of an elastic Workload with reserved quota, or 0 for any other Workload.
+
+    Kueue ungates these pods before its admission checks complete.
+    """
     if workload is None or workload.annotations.get(well_known.KUEUE_ELASTIC) != "true":
         return 0
     return sum(podset.count for podset in workload.podsets) if workload.reserved else 0
 
 
 def _concerns_pods(before: kueue.Workload, after: kueue.Workload | None) -> bool:
-    """Return whether a Workload has got another priority, or has lost the quota on which its pods run."""
+    """Return whether a Workload change affects its pods: it changed priority, lost its quota or ended."""
     if after is None:
         return before.admitted and "Finished" not in before.true
     lost = before.admitted and after.without_quota and not before.without_quota

@@ -1,4 +1,4 @@
-"""What the API server says now, kind by kind, kept by watches and projected to what is needed of it."""
+"""The mirror: an informer-style cache of API objects, maintained by watches and reduced to the fields that Muster needs."""
 
 import asyncio
 import contextlib
@@ -14,16 +14,16 @@ import structlog
 from scheduler.common.apiserver import bursts, client, errors, served_versions, watch
 
 ABSENT_S = 30.0
-"""A kind that the server does not have is asked for again after this, though the server has the same API versions."""
+"""The retry interval for a kind that the server does not serve, even if its API versions have not changed."""
 
 MISSING_S = 40.0
-"""An object that may come back is dropped after this: Kubernetes deletes the pods of a Node that is gone no earlier."""
+"""How long a deleted object that may be recreated stays cached. Kubernetes waits as long to delete a lost Node's pods."""
 
 GATHER_S = 0.05
-"""The changes of a busy kind are taken together after so long. Five times as long saved no more processor time."""
+"""The batching interval for the watch events of a busy kind. Five times as long saved no more CPU time."""
 
 FEW = client.PAGE
-"""A kind with no more objects is listed again to be sure of it: a watch may need two seconds to prove that it is complete."""
+"""A kind with at most this many objects is resynced with a list. A watch may need two seconds to prove it is current."""
 
 Key = tuple[str, str]
 """Namespace and name."""
@@ -33,33 +33,34 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind to watch.
+    """Describes how to watch and decode one kind of API object.
 
     Attributes
     ----------
     paths : tuple of str
-        Collections of the same objects in several API versions; the first that is served is watched.
+        The collection's path in several API versions. The first one that is served is watched.
     read : callable
-        Projects an object; raises ValueError for one that can't be read.
+        Converts an object to its cached form, and raises ValueError if it is unreadable.
     required : bool
-        The server has it always: an answer of 404 is trouble and not absence.
+        Every server has this kind, so a 404 is an error.
     spare : bool
-        It only makes plans better: the start waits for one try to list it, since the scheduler may lack the right.
+        The kind only improves placement. Startup tries to list it once, because the RBAC permission may be missing.
     binding : bool
-        With `spare`: its objects forbid something, so the start goes on without them only if the permission is missing.
+        With `spare`: the objects impose restrictions, so startup skips the kind only if the permission is missing.
     missing : callable
-        Returns what a deleted object is while it may come back, None for one that is gone at once.
+        Returns a placeholder for a deleted object that may be recreated, or None to drop the object at once.
     label : str
-        Only objects with this label are watched; "" for all.
+        Only objects with this label are watched. "" watches all.
     can_wait : callable
-        Returns whether a change of an object may be taken late, until `Mirror.catch_up`, while many such come.
+        Returns whether, during a burst, an object's event may be deferred until `Mirror.catch_up`.
     skimmed : TypedDict, optional
-        The fields that name an object, and those that `can_wait` reads. The others are decoded when a change is taken.
+        The fields that identify an object or that `can_wait` reads. The rest is decoded when the event is applied.
     is_idle : callable
-        Returns whether a new object that can wait may even wait for its next change, unless another one of its namespace
-        can't wait.
+        Returns whether a new, deferrable object may be ignored until it changes, or until an urgent event arrives in
+        its namespace.
     twin : callable
-        Returns what `read` would make of a watch event, quicker, or None; it gets the event, its skimmed object and `read`.
+        A fast path for `read` that returns None if it does not apply. It gets the raw event, the skimmed object and
+        `read`.
     """
 
     name: str
@@ -76,13 +77,13 @@ class Kind:
     twin: Callable[[bytes, dict[str, Any], Callable[[dict[str, Any]], Any]], Any] = lambda *_: None
 
     def is_given_up(self, failure: watch.Interrupted) -> bool:
-        """Return whether the start goes on without this kind after its first list has failed."""
+        """Return whether startup should continue without this kind after its initial list failed."""
         return self.spare and (failure.forbidden or not self.binding)
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One object is new (`before` None), different, or gone (`after` None)."""
+    """An object was added (`before` is None), modified, or deleted (`after` is None)."""
 
     kind: str
     key: Key
@@ -96,7 +97,7 @@ class _Unreadable:
 
 
 class _Position(NamedTuple):
-    """Up to where the changes of a kind were taken, and the client's count of restores then."""
+    """The last resourceVersion seen for a kind, and how many etcd restores the client had detected by then."""
 
     path: str
     version: str
@@ -105,26 +106,26 @@ class _Position(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Mirror:
-    """All watched objects.
+    """A cache of all watched API objects, like a set of informers.
 
     Parameters
     ----------
     listener : callable
-        Called for every change on the event loop; it must not wait. Changes that can't wait come in the server's order per
-        kind.
+        Called on the event loop for every change, and must not block. Within a kind, changes that cannot be deferred
+        arrive in the server's order.
     heard : callable
-        Called for every event of a watch with the name of the kind; for metrics.
+        Called with the kind's name for every watch event, for metrics.
     serving : callable
-        Called with the name of a kind when it is watched from now on, or no more.
+        Called with the kind's name when the server starts or stops serving it.
 
     Attributes
     ----------
     unreadable : dict
-        Why objects were left out, by kind and key.
+        The decoding error of each skipped object, by kind and key.
     trouble : dict
-        Why a kind can't be watched just now, by kind.
+        The current watch error, by kind.
     served : dict
-        The path that is watched, by kind; kinds that the server does not have are missing.
+        The watched path of each kind that the server serves.
     """
 
     api: client.Client
@@ -161,12 +162,12 @@ class Mirror:
         return self._all.is_set()
 
     async def wait_synced(self, timeout_s: float) -> None:
-        """Wait for the first lists: for `timeout_s`, and as long again whenever all that are late have advanced.
+        """Wait for the initial lists. The timeout restarts as long as every unfinished list makes progress.
 
         Raises
         ------
         TimeoutError
-            Names the kinds that are missing, and why.
+            Names the kinds that are stuck, and why.
         """
         waited_s = 0.0
         while not self.synced:
@@ -183,15 +184,15 @@ class Mirror:
                 log.info("still listing", kinds=late)
 
     def catch_up(self) -> None:
-        """Take the changes that wait: whoever decides has to know all that the server has sent, but idle objects."""
+        """Apply all deferred events, except creations of idle objects. Call this before making a decision."""
         self._burst.take_all()
 
     def hurry(self) -> bool:
-        """Put no change off for a while; return whether `catch_up` has any to take."""
+        """Stop deferring events for a while, and return whether any are still waiting for `catch_up`."""
         return self._burst.hurry()
 
     def load(self, kind: Kind, path: str, items: Iterable[dict[str, Any]]) -> None:
-        """Add objects that the caller has listed at a path, to a mirror that does not run."""
+        """Fill a mirror that is not running with objects that the caller listed from `path`."""
         if kind.name not in self.served:
             self.served[kind.name] = path
             self.serving(kind.name)
@@ -199,7 +200,7 @@ class Mirror:
             self._put(kind, _key(item), watch.Changed(item))
 
     async def run(self) -> None:
-        """Watch all kinds until cancelled; a mirror that has run before goes on from where it stopped."""
+        """Watch all kinds until cancelled. A mirror that has run before resumes where it stopped."""
         kinds, running = {kind.name: kind for kind in self.kinds}, asyncio.get_running_loop()
         for (name, key), timer in self._missing.items():
             self._missing[name, key] = running.call_at(timer.when(), self._drop, kinds[name], key)
@@ -215,16 +216,16 @@ class Mirror:
                 timer.cancel()
 
     def invalidate(self) -> None:
-        """Have a mirror that does not run count as synced again only when it has all that was written until its next run."""
+        """Mark a stopped mirror as unsynced, until its next run has caught up with all earlier writes."""
         self._synced.clear()
         self._all.clear()
         self._breaks.clear()
 
     async def _follow(self, kind: Kind) -> None:
-        """Watch one kind in the first version that is served; ask again for one that is not.
+        """Watch one kind forever in its first served API version, retrying while it is not served.
 
-        Objects of a kind that is served no more are dropped only after `absent_s`: a definition that is replaced is missing
-        for a moment.
+        Cached objects of a kind that is no longer served are dropped only after `absent_s`, because a CRD disappears
+        briefly while it is replaced.
         """
         running = asyncio.get_running_loop()
         since: float | None = None
@@ -243,12 +244,12 @@ class Mirror:
             await self._versions.wait(self.absent_s)
 
     def _may_have(self, kind: Kind) -> bool:
-        """Return whether the server has an API version of a kind, as far as is known."""
+        """Return whether API discovery suggests that the server may serve a version of this kind."""
         versions = map(_version, kind.paths)
         return kind.required or self._versions.may_have(versions)
 
     async def _watched(self, kind: Kind) -> bool:
-        """Watch in the first version that is served, until it is served no more; return False where none is."""
+        """Watch a kind's first served API version and return True once it is no longer served. False if none can be watched."""
         only: dict[str, Any] = {"labelSelector": kind.label} if kind.label else {}
         for path in kind.paths:
             project = functools.partial(self._read_listed, kind, _version(path))
@@ -260,7 +261,7 @@ class Mirror:
                     if isinstance(event, watch.Interrupted) and is_new and kind.is_given_up(event):
                         self._refused(kind, event.cause)
                         return False
-                    # A server that is away says nothing of what it has.
+                    # A failed request does not show whether the kind is served.
                     if not isinstance(event, watch.Interrupted) and kind.name not in self.served:
                         self.served[kind.name] = path
                         self.serving(kind.name)
@@ -278,7 +279,7 @@ class Mirror:
         return False
 
     async def _resumed(self, kind: Kind, path: str) -> str:
-        """Return the version from which a kind's watch goes on, "" if it has to be listed; take what it has missed."""
+        """Catch up on a kind's missed events, and return the resourceVersion to watch from, or "" if a list is needed."""
         position = self._positions.get(kind.name)
         if position is None or (position.path, position.restores) != (path, self.api.restores):
             return ""
@@ -308,7 +309,10 @@ class Mirror:
             self._positions[kind.name] = _Position(path, version, self.api.restores)
 
     async def _fill(self, kind: Kind, listed: Iterable[tuple[Key, Any]]) -> None:
-        """Take the first list of a kind in steps. Nobody decides yet, and probes have to be answered."""
+        """Load a kind's initial list in batches, yielding to the event loop so that health probes are answered.
+
+        The partial state is harmless, because no decisions are made yet.
+        """
         self._positions.pop(kind.name, None)
         for count, (key, after) in enumerate(listed, 1):
             if not isinstance(after, _Unreadable):
@@ -330,7 +334,7 @@ class Mirror:
             case watch.Interrupted(cause, wait_s):
                 self.trouble[kind.name] = cause
                 self._breaks[kind.name] += 1
-                level = logging.WARNING if wait_s else logging.INFO  # begun anew at once is no trouble
+                level = logging.WARNING if wait_s else logging.INFO  # an immediate restart is normal
                 log.log(level, "watch interrupted", kind=kind.name, cause=cause, again_in_s=round(wait_s, 1))
                 return
         self.trouble.pop(kind.name, None)
@@ -344,7 +348,7 @@ class Mirror:
             self._burst.take(about)
             take()
         elif new and kind.is_idle(item):
-            self._burst.take(about)  # the end of its namesake
+            self._burst.take(about)  # apply the deletion of an earlier object with this name
             if self._burst.count():
                 self._newcomers.add(group, name, take)
             else:
@@ -353,22 +357,22 @@ class Mirror:
             self._burst.add(about, take)
 
     def _refused(self, kind: Kind, cause: str) -> None:
-        """Do without a kind that can't be listed, and say so once."""
+        """Record that an optional kind cannot be listed, and log a warning the first time."""
         if kind.name not in self.trouble:
             log.warning("plans are made without a kind", kind=kind.name, cause=cause)
         self.trouble[kind.name] = cause
 
     def _read_listed(self, kind: Kind, version: str, item: dict[str, Any]) -> tuple[Key, Any]:
-        """Project an object of a list. One that is known as it is takes no memory a second time."""
-        item.setdefault("apiVersion", version)  # a list says it once, an event of each object
+        """Decode a listed object into (key, value). An unchanged object reuses the cached value to save memory."""
+        item.setdefault("apiVersion", version)  # list items lack the field, unlike watch events
         self._advancing.add(kind.name)
         key = _key(item)
         before, after = self[kind.name].get(key), _read(kind, watch.Changed(item))
         return key, before if before == after else after
 
     def _replace(self, kind: Kind, present: Mapping[Key, Any]) -> None:
-        """Take a whole list: what is not in it is gone."""
-        if kind.name in self.served or self[kind.name]:  # what waits is older than the list
+        """Replace a kind's cached objects with a full list. Objects that are not in the list count as deleted."""
+        if kind.name in self.served or self[kind.name]:  # deferred events are older than the list
             self.catch_up()
             self._newcomers.take_all()
         for key in [key for key in self[kind.name] if key not in present]:
@@ -398,7 +402,7 @@ class Mirror:
             self.listener(Change(kind.name, key, before, after))
 
     def _miss(self, kind: Kind, key: Key) -> None:
-        """Take note that the server has an object no more; one that may come back is dropped later."""
+        """Handle a deletion. An object that may be recreated is replaced by a placeholder and dropped after `missing_s`."""
         if (kind.name, key) in self._missing:
             return
         before = self[kind.name].get(key)
@@ -426,7 +430,7 @@ class Mirror:
 
 
 def raw(item: dict[str, Any]) -> dict[str, Any]:
-    """Keep an object as it is, less its field managers."""
+    """Remove `managedFields` from an object and return it otherwise unchanged."""
     item.get("metadata", {}).pop("managedFields", None)
     return item
 

@@ -1,4 +1,4 @@
-"""Answers the questions of operators from the mirror and the gang index."""
+"""Implements the operators' read-only view of the cluster on top of the mirror and the gang index."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
@@ -10,11 +10,11 @@ from scheduler.objects import pod_defaults, pods
 from scheduler.workloads import observed_gangs, operators, outlines, watched_kinds, well_known
 
 CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: "priorityclasses"}
-"""The stores of kinds that operators read, but that are no operator's own."""
+"""The mirror store names of kinds that operators read but that no operator registers."""
 
 
 class Sources(Protocol):
-    """The parts of a `World` that are read."""
+    """The subset of `World` that `MirroredObjects` reads."""
 
     store: mirror.Mirror
     gangs: gang_index.GangIndex
@@ -27,7 +27,10 @@ class Sources(Protocol):
 
 
 class MirroredObjects(outlines.Objects):
-    """The cluster as it is now. `adjust` gets the kind, namespace, name and result of each `get`, and may replace it."""
+    """The operators' view of the live cluster cache.
+
+    The optional `adjust` hook receives the kind, namespace, name and result of each `get`, and may replace the result.
+    """
 
     def __init__(
         self, known: Sources, adjust: Callable[[str, str, str, JsonObject | None], JsonObject | None] | None = None

@@ -1,4 +1,4 @@
-"""Where the machines stand: which labels make levels, and the domains of every node."""
+"""Determines which node labels are topology levels, and which domain each node belongs to at each level."""
 
 import functools
 import itertools
@@ -11,7 +11,7 @@ from scheduler.model import levels, nodes
 
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """A fabric file: the domains of every node, coarsest first, as many as there are levels; "" leaves one out."""
+    """The content of a fabric file: each node's domain at every level, coarsest first. "" skips a level."""
 
     levels: tuple[str, ...] = ()
     domains: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -19,7 +19,7 @@ class Paths:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Reading:
-    """The domains of a node by its labels or the fabric file. The nodes of a rack share one, which stands for them all."""
+    """A node's topology domains, read from its labels or the fabric file. Nodes in the same rack share one instance."""
 
     path: tuple[str, ...]
     clique: str
@@ -31,20 +31,20 @@ _reading = functools.lru_cache(maxsize=1 << 13)(Reading)
 
 @dataclass(frozen=True, slots=True)
 class NodeDomains:
-    """The tree of domains as paths.
+    """The topology tree, represented as one path of domains per node.
 
     Attributes
     ----------
     named : dict of label to level
-        Coarsest first; only labels that some node has.
+        The level labels that at least one node has, coarsest first.
     paths : dict of node to domains
-        One entry per level, "" where the node's branch leaves it out.
+        One entry per level, or "" if the node has no domain at that level.
     rejected : dict of node to reason
-        Nodes that no tree can hold beside those before them.
+        Nodes that conflict with nodes already in the tree.
     owners : dict of uuid to node
-        Of the GPUs of all nodes on `paths`.
+        The node of each GPU, for all nodes in `paths`.
     readings : dict of node to (machine, its domains)
-        What was read of each machine, by the fabric file and the labels in `read_by`.
+        A cache of each node's domains, valid for the fabric file and labels in `read_by`.
     """
 
     named: Mapping[str, str] = field(default_factory=dict)
@@ -66,23 +66,23 @@ def places(
     settled: Container[str] = frozenset(),
     owners: Mapping[str, str] = {},
 ) -> NodeDomains:
-    """Return where machines stand.
+    """Compute each node's position in the topology tree.
 
     Parameters
     ----------
     given : Paths
-        Takes the place of all labels where it has levels.
+        The fabric file. If it has levels, it replaces all labels.
     labels : sequence of str
-        Node labels, coarsest first; empty merges `orders` and the conventions.
+        Node labels, coarsest first. If empty, `orders` is merged with the conventional labels.
     settled : container of str
-        Nodes that stand already: where two contradict each other, the newcomer is left out.
+        Nodes that are already in the tree. If two nodes conflict, the new one is rejected.
     owners : dict of uuid to node
-        Which of them had each GPU.
+        The node that previously had each GPU.
 
     Notes
     -----
-    NVLink domains and TPU slices are levels in any case. Where `labels` does not say which, it is the finest that holds
-    them whole.
+    NVLink domains and TPU slices always form levels. Unless `labels` orders them, they go at the finest position at
+    which no coarser level splits them.
     """
     return _places(machines, given, _ordered(given, labels, orders), settled, NodeDomains(owners=dict(owners)))
 
@@ -90,9 +90,10 @@ def places(
 def update(
     before: NodeDomains, machines: Machines, given: Paths, labels: Sequence[str], orders: Iterable[Sequence[str]]
 ) -> NodeDomains:
-    """Do as `places`, with the nodes of an earlier result settled; only machines that are other objects are read.
+    """Recompute the nodes' topology positions incrementally, reading only nodes whose objects changed since `before`.
 
-    The result takes over `before.owners`, which has an entry for each GPU, so `before` can't be used again.
+    Nodes in `before` win conflicts. The result takes over the large `before.owners` dictionary, so `before` must not be
+    reused.
     """
     return _places(machines, given, _ordered(given, labels, orders), before.paths, before)
 
@@ -115,7 +116,7 @@ def _places(
     shared = _made_distinct(shared, machines)
     paths = dict(zip(machines, map(shared.__getitem__, own), strict=True))
 
-    # A node can contradict another only by a UUID or by a name, so all others need no check.
+    # Nodes can only conflict through a GPU UUID or a name, so all other nodes need no check.
     owners = before.owners if before.readings else {}
     former: dict[str, str] = {}
     for name in gone | (before.readings.keys() & changed):
@@ -145,7 +146,7 @@ def _read(machine: nodes.NodeTopology, given: Paths, ordered: Sequence[str]) -> 
 def _paths(
     readings: Collection[Reading], given: Paths, ordered: tuple[str, ...]
 ) -> tuple[list[str], dict[Reading, tuple[str, ...]]]:
-    """Return the labels that make levels, and the domains of some readings at these."""
+    """Return the level labels in use, including NVLink and TPU levels, and each reading's domains at those levels."""
     every = (*given.levels, *ordered)
     paths = {reading: reading.path for reading in readings}
     if levels.CLIQUE not in ordered:
@@ -160,12 +161,12 @@ def _paths(
 
 
 def _disown(owners: dict[str, str], name: str, machine: nodes.NodeTopology) -> dict[str, str]:
-    """Remove the GPUs that a node has had, and return them."""
+    """Remove a node's GPUs from the UUID-to-node mapping `owners`, and return the removed entries."""
     return {gpu.uuid: owners.pop(gpu.uuid) for gpu in machine.gpus if owners.get(gpu.uuid) == name}
 
 
 def _namesakes(paths: Mapping[str, tuple[str, ...]], distinct: Collection[tuple[str, ...]]) -> set[str]:
-    """Return the nodes that have the name of a domain, or are in a domain whose name means something else too."""
+    """Return the nodes that are named like a domain, or whose domain shares its name with a node or another level's domain."""
     level_of = {"cluster": -1}
     steps = (step for path in distinct for step in _steps(path))
     ambiguous = {step for step, level in steps if level_of.setdefault(step, level) != level}
@@ -179,7 +180,7 @@ def _namesakes(paths: Mapping[str, tuple[str, ...]], distinct: Collection[tuple[
 def _with_level(
     key: str, domains: Mapping[Reading, str], keys: tuple[str, ...], paths: Mapping[Reading, tuple[str, ...]]
 ) -> tuple[tuple[str, ...], dict[Reading, tuple[str, ...]]]:
-    """Add a level with the domain of each node: the finest one at which no domain is torn apart by the levels above it."""
+    """Insert level `key` into `keys` and `paths`, at the finest position where no coarser level splits any of its `domains`."""
     above: dict[str, tuple[str, ...]] = {}
     for name, domain in domains.items():
         if domain:
@@ -190,15 +191,15 @@ def _with_level(
 
 
 def _common(first: tuple[str, ...], other: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the beginning that two paths share."""
+    """Return the longest common prefix of two paths."""
     differ = (i for i, (a, b) in enumerate(zip(first, other, strict=False)) if a != b)
     return first[: next(differ, min(len(first), len(other)))]
 
 
 def _made_distinct(paths: Mapping[Reading, tuple[str, ...]], names: Iterable[str]) -> dict[Reading, tuple[str, ...]]:
-    """Add the number of the level to a domain whose full name means a node, or a coarser domain on other nodes.
+    """Append the level number to each domain whose full name collides with a node or with a coarser domain.
 
-    A rack named like a block is no contradiction where its branch has no blocks.
+    For example, a rack outside any block may legitimately have the same name as a block.
     """
     coarsest = dict.fromkeys((*names, "cluster"), -1)
     steps = [step for path in paths.values() for step in _steps(path)]
@@ -219,9 +220,9 @@ def _distinct(path: tuple[str, ...], coarsest: Mapping[str, int]) -> Iterator[st
 def _misfits(
     machines: Machines, paths: Mapping[str, tuple[str, ...]], settled: Container[str], owners: Mapping[str, str]
 ) -> Iterator[tuple[str, str]]:
-    """Yield the nodes that contradict those before them, settled ones first, with the reason."""
+    """Yield (node, reason) for nodes whose GPU UUIDs or domain names conflict with an earlier node. `settled` nodes win."""
 
-    def rank(name: str) -> tuple[bool, bool]:  # a node is there before its GPUs are published
+    def rank(name: str) -> tuple[bool, bool]:  # a node joins before its GPUs are published
         taken = any(owners.get(gpu.uuid, name) != name for gpu in machines[name].gpus)
         return name not in settled, taken
 

@@ -1,4 +1,4 @@
-"""Which pods with volumes and which VolumeAttachments each node has, and on which nodes that changed."""
+"""Indexes pods with volumes and VolumeAttachments by node, and tracks which nodes changed."""
 
 from dataclasses import dataclass, field
 
@@ -12,15 +12,15 @@ Attached = dict[str, dict[mirror.Key, list[mirror.Key]]]
 
 @dataclass(slots=True, eq=False)
 class NodeVolumes:
-    """Users of volumes by node.
+    """A per-node index of pods with volumes and of VolumeAttachments.
 
     Attributes
     ----------
     pods : dict of node to set of key
-        Pods with volumes that run there, or will by their plans.
+        Pods with volumes that run on the node or are planned for it.
     attachments : dict of node to dict of name to VolumeAttachment
     attached : dict of node to Attached
-        As far as that was asked since the node last changed.
+        A cache that is filled on demand and cleared when the node changes.
     moved : set of str
         Nodes that changed since their volumes were last reported.
     """
@@ -32,7 +32,7 @@ class NodeVolumes:
     _nodes: dict[mirror.Key, str] = field(default_factory=dict)
 
     def put(self, pod: mirror.Key, node: str) -> None:
-        """Take note of the node of a pod with volumes, "" for none."""
+        """Record the node of a pod with volumes. An empty `node` removes the pod."""
         if before := self._nodes.pop(pod, ""):
             pod_sets.enter(self.pods, before, pod, False)
             self._touch(before)
@@ -42,7 +42,7 @@ class NodeVolumes:
             self._touch(node)
 
     def attach(self, change: mirror.Change) -> None:
-        """Take note of a VolumeAttachment that came or went."""
+        """Update the index for an added, modified or deleted VolumeAttachment."""
         if change.before is not None:
             node = change.before.node
             self.attachments[node].pop(change.key[1])
@@ -54,7 +54,7 @@ class NodeVolumes:
             self._touch(change.after.node)
 
     def touch_all(self) -> None:
-        """Take note that any volume may be of another storage driver now."""
+        """Invalidate all nodes, because any volume may now belong to a different CSI driver."""
         self.attached.clear()
         self.moved.update(self.pods, self.attachments)
 

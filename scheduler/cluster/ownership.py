@@ -1,4 +1,4 @@
-"""Applies `ownership_rules` to the pods and claims of a cluster: which are Muster's, and what keeps others from its devices."""
+"""Applies `ownership_rules` to decide which pods and claims Muster handles, and why other pods cannot get its devices."""
 
 import functools
 import operator
@@ -14,7 +14,7 @@ from scheduler.workloads import operators
 
 
 def concerns(spec: claims.Spec, known: world.World) -> bool | None:
-    """Return whether a claim asks for devices of a driver that we plan; None for a class that is not known yet."""
+    """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
     answers = [
         _ours(exact, known)
         for request in spec.requests
@@ -27,14 +27,17 @@ def concerns(spec: claims.Spec, known: world.World) -> bool | None:
 
 
 def _ours(request: claims.Request, known: world.World) -> bool | None:
-    """Return it for one request: its selectors name a driver of ours, or select devices that one has published."""
+    """Return whether a request's selectors name a driver that Muster allocates for, or match such a driver's devices.
+
+    Return None if the DeviceClass does not exist yet.
+    """
     device_class: device_classes.DeviceClass | None = known.store["classes"].get(("", request.device_class))
     classes = {} if device_class is None else {device_class.name: device_class}
     return claim_drivers.planned(request, classes, known.live.catalog())
 
 
 def planned_claims(pod: pods.Pod, known: world.World) -> list[pods.ClaimRef]:
-    """Return the claims of a pod that Muster allocates, or may have to: not those that are certainly another driver's."""
+    """Return a pod's claims that Muster may have to allocate, omitting claims that are certainly for other drivers."""
     refs = []
     for ref in pod.claims:
         claim = known.claim(pod.namespace, ref.claim) if ref.claim else None
@@ -44,17 +47,17 @@ def planned_claims(pod: pods.Pod, known: world.World) -> list[pods.ClaimRef]:
 
 
 OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for name in each.scheduler_names)
-"""Schedulers that place whole gangs themselves, by ``schedulerName``: their pods are neither gated nor pinned."""
+"""The ``schedulerName`` values of other gang schedulers. Muster neither gates nor pins their pods."""
 
 
 def foreign(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod is not Muster's to place."""
+    """Return whether Muster leaves the placement of this pod to another scheduler."""
     on_plugin = asks_plugin(pod, known) and (is_given(pod, known) or pod.released or pod.uid in known.planned)
     return not on_plugin and has_foreign_claims(pod, known)
 
 
 def asks_plugin(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod asks a device plugin for accelerators, and no other scheduler places its gang."""
+    """Return whether a pod requests device-plugin accelerators and does not use another gang scheduler."""
     if not pod.plugin_devices or pod.scheduler in OTHER_SCHEDULERS:
         return False
     if pod.place:
@@ -64,17 +67,17 @@ def asks_plugin(pod: pods.Pod, known: world.World) -> bool:
 
 
 def is_gated_for_plugin(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether Muster chooses the node of such a pod, or has done so. Without the gate it can't be pinned."""
+    """Return whether Muster chooses or has chosen the node of a device-plugin pod. Only gated pods can be pinned to a node."""
     return (names.GATE in pod.gates or pod.released or pod.uid in known.planned) and asks_plugin(pod, known)
 
 
 def has_foreign_claims(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether Muster allocates no claim of a pod."""
+    """Return whether Muster allocates none of the pod's claims. This is also true for a pod without claims."""
     return wants_other_devices(pod, known) or not (is_given(pod, known) or _is_adopted(pod, known))
 
 
 def wants_other_devices(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether none of a pod's claims asks for devices that Muster plans, or another scheduler places the pod."""
+    """Return whether none of a pod's claims requests devices that Muster allocates, or it uses another gang scheduler."""
     if not pod.claims or pod.scheduler in OTHER_SCHEDULERS:
         return True
     specs = []
@@ -88,12 +91,12 @@ def wants_other_devices(pod: pods.Pod, known: world.World) -> bool:
 
 
 def is_given(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod was handed to Muster: by the label of its namespace, or by the gate."""
+    """Return whether a pod opted in to Muster, through a managed namespace or Muster's scheduling gate."""
     return names.GATE in pod.gates or known.managed(pod.namespace)
 
 
 def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether Muster allocates for a pod of an unmanaged namespace, or has done so."""
+    """Return whether Muster allocates, or has allocated, the devices of a pod in an unmanaged namespace."""
     if pod.released or pod.uid in known.planned:
         return True
     made = [known.claim(pod.namespace, ref.claim) if ref.claim else None for ref in planned_claims(pod, known)]
@@ -102,7 +105,7 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
         return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
     wanted = planned_requests(pod, known)
     nodes = candidates((request for request in wanted if not ownership_rules.tolerates(request)), known)
-    if pod.node:  # no scheduler looks at such a pod, and no other node can serve it
+    if pod.node:  # a pod with `nodeName` bypasses scheduling and can only use that node
         return pod.node in nodes.owned
     if nodes.owned and nodes.unowned:
         nodes = ownership_rules.Candidates(selected(nodes.owned, pod, known), selected(nodes.unowned, pod, known))
@@ -110,7 +113,7 @@ def _is_adopted(pod: pods.Pod, known: world.World) -> bool:
 
 
 def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether kube-scheduler has found a node for no pod of a pod's gang that has claims."""
+    """Return whether every pod with claims in this pod's gang is unschedulable for kube-scheduler or was ungated by Muster."""
     gang = known.gang_of(pod)
     if gang is None:
         return True
@@ -123,7 +126,7 @@ def _is_all_unschedulable(pod: pods.Pod, known: world.World) -> bool:
 
 
 def candidates(wanted: Iterable[claims.Request], known: world.World) -> ownership_rules.Candidates:
-    """Return the nodes with devices that suit any of some requests."""
+    """Return the nodes with devices that match any of the requests, split into owned and unowned nodes."""
     each = [
         known.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
         for request in wanted
@@ -133,7 +136,7 @@ def candidates(wanted: Iterable[claims.Request], known: world.World) -> ownershi
 
 
 def selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> frozenset[str]:
-    """Return those of some nodes that the node selector and affinity of a pod admit."""
+    """Return the subset of `nodes` that matches the pod's node selector and required node affinity."""
     if not (terms := node_selection.asked_by(pod.nodes)):
         return nodes
     present = filter(None, map(known.live.node, nodes))
@@ -141,7 +144,7 @@ def selected(nodes: frozenset[str], pod: pods.Pod, known: world.World) -> frozen
 
 
 def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
-    """Return whether a claim asks for devices that were handed to Muster: owned ones, or those of its own driver."""
+    """Return whether a claim matches devices that have Muster's ownership taint or come from Muster's driver."""
     wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
     nodes = candidates(wanted, known)
     machines = map(known.live.machine, nodes.unowned)
@@ -149,7 +152,7 @@ def asks_for_owned(spec: claims.Spec, known: world.World) -> bool:
 
 
 def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.DeviceClass] | None:
-    """Return the extended resource of a pod for which only devices of ours can stand, with its class; None for none."""
+    """Return (resource, DeviceClass) for an extended resource of the pod that only Muster's DRA devices can satisfy, or None."""
     if not pod.extended:
         return None
     classes = [device_class for _, device_class in sorted(known.store["classes"].items())]
@@ -164,9 +167,9 @@ def backed(pod: pods.Pod, known: world.World) -> tuple[str, device_classes.Devic
 
 
 def _served(pod: pods.Pod, resource: str, known: world.World) -> bool:
-    """Return whether others than Muster may give a pod an extended resource, or have done so.
+    """Return whether a pod can get, or already got, an extended resource without Muster.
 
-    A device plugin does on nodes that name the resource. A pod that names its node itself has only that one.
+    A device plugin serves the resource on nodes that advertise it. For a pod with `nodeName`, only that node counts.
     """
     if not pod.node:
         return known.live.anywhere(resource)
@@ -175,7 +178,7 @@ def _served(pod: pods.Pod, resource: str, known: world.World) -> bool:
 
 
 def _missed(pod: pods.Pod, resource: str, known: world.World) -> device_classes.DeviceClass | None:
-    """Return the class of the claim that the webhook would have made of an extended resource; None where it makes none."""
+    """Return the DeviceClass that the webhook is configured to claim for a pod's extended resource, or None."""
     if not known.managed(pod.namespace) or known.keeps_resource(pod.namespace, resource):
         return None
     device_class: device_classes.DeviceClass | None = known.store["classes"].get(
@@ -185,12 +188,12 @@ def _missed(pod: pods.Pod, resource: str, known: world.World) -> device_classes.
 
 
 def class_of(resource: str, known: world.World) -> str:
-    """Return the class of the claim that an extended resource becomes although no option lists it; "" for none."""
+    """Return the DeviceClass to claim for an extended resource that is not configured, or "" if it is not converted."""
     return claimed_resources.unlisted_class(resource, known.store["classes"], known.live)
 
 
 def missed(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod can never start, since the webhook, which would make claims for it now, has made none."""
+    """Return whether a pod can never start because the webhook failed to convert its extended resources to claims."""
     resource_class = None if pod.node or not known.managed(pod.namespace) else backed(pod, known)
     if resource_class is None:
         return False
@@ -198,20 +201,20 @@ def missed(pod: pods.Pod, known: world.World) -> bool:
 
 
 def watched(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
-    """Yield the requests for admin access to devices of ours, with the name of their claim or template.
+    """Yield (claim or template name, request) for a pod's admin-access requests for devices that Muster allocates.
 
-    Such a request takes no device away: kube-scheduler allocates it.
+    Such a request does not consume the device, and kube-scheduler allocates it.
     """
     return ((claim, request) for claim, request in _requests(pod, known) if request.admin)
 
 
 def planned_requests(pod: pods.Pod, known: world.World) -> list[claims.Request]:
-    """Return the requests of a pod that take devices which Muster plans, alternatives one by one."""
+    """Return a pod's non-admin requests for devices that Muster allocates, with `firstAvailable` lists flattened."""
     return [request for _, request in _requests(pod, known) if not request.admin]
 
 
 def _requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
-    """Yield the requests of a pod that mean devices of ours, alternatives one by one, with their claim or template."""
+    """Yield (claim or template name, request) for each request or alternative for devices that Muster allocates."""
     return ((claim, way) for claim, way in _ways(pod, known) if _ours(way, known))
 
 
@@ -220,7 +223,7 @@ def _ways(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Reque
 
 
 def all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claims.Request]]:
-    """Yield the requests of a pod, each after the name of its claim or template."""
+    """Yield (claim or template name, request) for every device request of a pod."""
     for ref in pod.claims:
         made = known.claim(pod.namespace, ref.claim) if ref.claim else None
         spec = made.spec if made else known.store["templates"].get((pod.namespace, ref.template))
@@ -228,9 +231,9 @@ def all_requests(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, claim
 
 
 def barred(pod: pods.Pod, known: world.World) -> str:
-    """Say why a pod that Muster does not place is kept off all devices that suit it; "" for one that is not.
+    """Return a message if the ownership taint excludes a pod that Muster does not place from all matching devices, else "".
 
-    kube-scheduler respects taints for admin access too, and the spec of a claim can't be changed.
+    kube-scheduler respects taints for admin access too, and the spec of a claim is immutable.
     """
     if pod.node:
         return ""
@@ -261,7 +264,7 @@ def barred(pod: pods.Pod, known: world.World) -> str:
 
 
 def _lacks_toleration(request: claims.Request, known: world.World) -> bool:
-    """Return whether a request is for GPUs for virtual machines, and only the ownership taint keeps it from all of them."""
+    """Return whether a request for passthrough GPUs matches no device only because it does not tolerate the ownership taint."""
     device_class: device_classes.DeviceClass | None = known.store["classes"].get(("", request.device_class))
     classes = {device_class.name: device_class} if device_class else {}
     if not classes or not passthrough_requests.are_meant(device_classes.selectors_of(request, classes)):
@@ -273,9 +276,10 @@ def _lacks_toleration(request: claims.Request, known: world.World) -> bool:
 
 
 def check_claims(pod: pods.Pod, known: world.World) -> None:
-    """Refuse a pod that asks for GPUs otherwise than by claims, for which no plan could be written.
+    """Reject a pod that requests Muster's DRA devices as an extended resource, because plans can only allocate claims.
 
-    So is one that kube-scheduler would bind nowhere for another claim of it: it would hold its devices for nothing.
+    Also reject a pod with a claim that kube-scheduler can never allocate, because it would hold its other devices
+    without running.
 
     Raises
     ------

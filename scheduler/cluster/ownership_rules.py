@@ -1,6 +1,6 @@
-"""The rule of ownership, as docs/reference/ownership.md states it: which nodes, devices and pods are Muster's.
+"""Decides which nodes, devices and pods belong to Muster, as specified in docs/reference/ownership.md.
 
-These functions decide; `fleet` and `ownership` only collect the facts for them.
+`fleet` and `ownership` only collect the inputs for these functions.
 """
 
 import enum
@@ -16,7 +16,7 @@ from scheduler.objects.claims import Request
 
 
 class OtherOwner(enum.Enum):
-    """Who else gives out the GPUs that a DRA driver publishes on a node. Muster allocates none of them meanwhile."""
+    """A competing allocator of the GPUs that a DRA driver publishes on a node. Muster avoids the GPUs while one exists."""
 
     DEVICE_PLUGIN = enum.auto()
     DRIVER = enum.auto()
@@ -25,19 +25,20 @@ class OtherOwner(enum.Enum):
 def other_owners_of(
     driver: str, offered: Iterable[tuple[str, int]], publishing: Iterable[str], allocated: Iterable[str]
 ) -> list[OtherOwner]:
-    """Return who else gives out the GPUs that `driver` publishes on a node.
+    """Return the competitors (a device plugin, another driver) that also allocate the GPUs of `driver` on a node.
 
     Parameters
     ----------
     offered : iterable of (str, int)
         The node's extended resources.
     publishing, allocated : iterable of str
-        The drivers that publish slices for the node, and those whose GPUs claims hold there.
+        The drivers that publish slices for the node, and the drivers with allocated GPUs on it.
     """
     owners = []
     if any(count and other_owners.is_gpu_resource(resource) for resource, count in offered):
         owners.append(OtherOwner.DEVICE_PLUGIN)
-    # Muster's driver yields to any other; its slices may outlast that decision, or come from a release that did not yield.
+    # Muster's driver yields to any other GPU driver. Its slices may be stale, or come from a version that did not
+    # yield.
     stands_by = driver == claims.DRIVER and any(map(other_owners.is_other_gpu_driver, publishing))
     if stands_by or any(other != driver for other in allocated):
         owners.append(OtherOwner.DRIVER)
@@ -48,14 +49,14 @@ def other_owners_of(
 
 
 def is_ownership_taint(taint: resource_slices.DeviceTaint | None) -> bool:
-    """Return whether a taint hands a device to Muster."""
+    """Return whether this is the taint that reserves a device for Muster."""
     return taint is not None and taint.key == names.OWNED
 
 
 def unowned_devices(part: resource_slices.ResourceSlice, rules: Sequence[taint_rules.Rule]) -> tuple[str, ...]:
-    """Return the devices of a slice that other allocators may take: neither the slice nor a rule gives them the taint.
+    """Return the names of a slice's devices that get the ownership taint neither from the slice nor from a rule.
 
-    GPUs for virtual machines do not count, since Muster never allocates them.
+    Other allocators can take these devices. Passthrough GPUs are omitted, because Muster never allocates them.
     """
     owning = [rule for rule in rules if is_ownership_taint(rule.taint)]
     tainted = {name for name, taint in part.taints if is_ownership_taint(taint)}
@@ -72,21 +73,21 @@ def unowned_devices(part: resource_slices.ResourceSlice, rules: Sequence[taint_r
 
 
 def tolerates(request: Request) -> bool:
-    """Return whether kube-scheduler may give a request owned devices."""
+    """Return whether a request tolerates the ownership taint, which lets kube-scheduler allocate Muster's devices to it."""
     tolerations = node_selection.device_tolerations(request.tolerations)
     return any(each.tolerates((names.OWNED, "", "NoSchedule")) for each in tolerations)
 
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """The nodes with devices that suit a request.
+    """The nodes with devices that match a request, split by ownership.
 
     Attributes
     ----------
     owned : frozenset of str
-        Those whose devices all have the ownership taint.
+        Nodes whose devices all have Muster's ownership taint.
     unowned : frozenset of str
-        Those with devices that another allocator can take.
+        Nodes with devices that another allocator can take.
     """
 
     owned: frozenset[str] = frozenset()
@@ -102,16 +103,18 @@ class Candidates:
 
 
 def adopts(candidates: Candidates, unschedulable: bool) -> bool:
-    """Return whether Muster allocates for a pod that nobody gave it, and then only on owned devices.
+    """Return whether Muster should allocate owned devices for a pod that did not opt in.
 
-    kube-scheduler goes first wherever it can serve the pod: `unschedulable` says that it has tried every pod of the gang.
+    It does so if only owned nodes match, or if some match and kube-scheduler found every pod of the gang
+    `unschedulable`.
     """
     return candidates.only_owned or (bool(candidates.owned) and unschedulable)
 
 
 def yields(driver: str) -> bool:
-    """Return whether Muster keeps off a driver's unowned devices while a pod that is not its own waits for them.
+    """Return whether Muster avoids a driver's unowned devices while another scheduler's pod waits for them.
 
-    Both allocators would take the next free device. The devices of Muster's driver are its own even without the taint.
+    Both allocators would race for the next free device. Devices of Muster's driver count as owned even without the
+    taint.
     """
     return driver != claims.DRIVER

@@ -1,7 +1,7 @@
-"""Pods that DaemonSets are about to make for a node that has just come, or opened.
+"""Predicts the pods that DaemonSets will create on a node that has just joined or become schedulable.
 
-Their controller sees the node when Muster does, so pods that have waited for it would be released before these exist.
-Muster reads no DaemonSets: what one will ask for is taken from its pod on another node with GPUs.
+The DaemonSet controller sees the node at the same time as Muster, so queued pods could be ungated before the daemon
+pods exist. Muster does not watch DaemonSets. It takes their requests from their pods on other GPU nodes.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -10,15 +10,16 @@ from scheduler.cluster import mirror, world
 from scheduler.objects import nodes, pods
 
 WAIT_S = 3.0
-"""A DaemonSet that has made no pod for a node after so long is taken not to run there."""
+"""A DaemonSet that has not created a pod for a node within this time is assumed not to run there."""
 
 Nodes = Mapping[str, nodes.Node | None]
 
 
 def expected(names: Collection[str], known: world.World, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:
-    """Yield for some nodes a pod of each DaemonSet that may run there and has none for it yet.
+    """Yield (node, sample pod) for each DaemonSet that could run on one of the named nodes but has no pod there yet.
 
-    One that had no pod on a node as it was `before`, though it might have, is kept away by its affinity.
+    A DaemonSet that already matched the node's earlier state in `before` is skipped: its affinity must exclude the
+    node.
     """
     if not names:
         return
@@ -34,7 +35,7 @@ def expected(names: Collection[str], known: world.World, before: Nodes) -> Itera
 
 
 def _sample(keys: Iterable[mirror.Key], known: world.World) -> pods.Pod | None:
-    """Return the first of some pods that runs on a node with GPUs."""
+    """Return the first of the given pods that runs on a GPU node and has no claims."""
     for pod in filter(None, map(known.pod, keys)):
         if not (pod.claims or pod.gone) and (machine := known.live.machine(pod.node)) and machine.topology.gpus:
             return pod
@@ -42,7 +43,10 @@ def _sample(keys: Iterable[mirror.Key], known: world.World) -> pods.Pod | None:
 
 
 def _may_run(pod: pods.Pod, node: nodes.Node) -> bool:
-    """Return whether the selector and tolerations of a pod let its like on a node; its affinity names only its own node."""
+    """Return whether a DaemonSet pod's node selector and tolerations allow a node.
+
+    Node affinity is ignored, because it only pins the pod to its own node.
+    """
     labels = dict(node.labels)
     selected = all(each.holds(labels.get(each.key)) for each in pod.nodes.selector)
     return selected and pod.nodes.tolerates(taint.plain for taint in node.taints)

@@ -1,9 +1,9 @@
-"""Lets a gang wait for its slowest pod on the way from creation to binding.
+"""Debounces the reconciliation of a gang while its pods progress from creation to binding.
 
-Each pod causes about nine events: it is created, gets its claim, which is annotated and allocated, and it is ungated,
-nominated and bound. To reconcile the gang after each would take time in the square of its size. So it is reconciled when it
-may be complete, and when its last pod is bound. The states in between are ones that a slower watch would skip too, and
-nothing is put off for longer than `DEFER_S`, or `DEFER_MAX_S` where many pods are under way.
+Each pod causes about nine events: it is created, its claim is created, annotated and allocated, and it is ungated,
+nominated and bound. Reconciling after each would take quadratic time in the gang's size. A gang is therefore reconciled
+when it may be complete, and when its last pod is bound. A slower watch would skip the intermediate states too. No event
+is deferred for longer than `DEFER_S`, or `DEFER_MAX_S` when many pods are starting.
 """
 
 import asyncio
@@ -19,10 +19,10 @@ DEFER_S = 1.0
 """The gang is reconciled this long after the first deferred event if the remaining ones have not come."""
 
 DEFER_POD_S = 0.1
-"""Controllers take longer for a large gang, and in a burst: a gang waits this long for each of its pods and each other gang."""
+"""The delay per pod of the gang and per other deferred gang. Controllers are slower for large gangs and in bursts."""
 
 DEFER_MAX_S = 8.0
-"""Less than `patience.SAY_S`, after which a gang has to report that its pods are not bound."""
+"""The longest delay. It is below `patience.SAY_S`, after which a gang must report that its pods are unbound."""
 
 _GATED, _UNGATED, _BOUND = range(3)
 
@@ -31,16 +31,18 @@ Members = dict[mirror.Key, pods.Pod]
 
 @dataclass(slots=True, eq=False)
 class PlanProgress:
-    """Decides which events are deferred. `members` are the pods of the gang after the event.
+    """Decides which pod and claim events can skip an immediate reconciliation of their gang, and sets a timer instead.
+
+    In all methods, `members` are the gang's pods after the event.
 
     Parameters
     ----------
     is_planned : callable
-        Says whether a pod, by UID, is part of a plan.
+        Returns whether the pod with a given UID is part of a plan.
     reconcile : callable
-        Has a gang reconciled, by its key.
+        Queues the gang with a given key for reconciliation.
     store : Mirror, optional
-        Has the claims. New pods are deferred only once it follows the cluster.
+        The source of claims. Events for new pods are deferred only after it has synced.
     """
 
     is_planned: Callable[[str], bool] = lambda _: False
@@ -50,11 +52,11 @@ class PlanProgress:
 
     @property
     def under_way(self) -> int:
-        """Return how many gangs wait for their next expected event."""
+        """Return the number of gangs whose reconciliation is currently deferred."""
         return len(self._timers)
 
     def defers_arrival(self, gang: str, pod: pods.Pod, members: Members, last: derivations.Derivation | None) -> bool:
-        """Defer that a gated pod or its claim has come, unless its gang may be complete now; return whether it is deferred."""
+        """Defer reconciliation for a new gated pod or its claim, unless the gang may now be complete. True if deferred."""
         is_new = names.GATE in pod.gates and pod.has_devices and not (pod.gone or self.is_planned(pod.uid))
         if not is_new or self.store is None or not self.store.synced:
             return False
@@ -64,30 +66,31 @@ class PlanProgress:
         return (lacks_pods or any(map(self._lacks_claim, reversed(members.values())))) and self._defer(gang, members)
 
     def defers_pod(self, gang: str, before: pods.Pod, after: pods.Pod, members: Members) -> bool:
-        """Defer that a planned pod was ungated, nominated or bound, unless that ends the wait; return whether it is deferred."""
+        """Defer reconciliation when a planned pod is ungated, nominated or bound while others still start. True if deferred."""
         if not self._is_starting(after):
             return False
         if _step(before) < _step(after):
             is_slowest = not self._has_pod_up_to(_step(before), members)
             return self.defers_until_bound(gang, members) if is_slowest else self._defer(gang, members)
-        # kube-scheduler nominates the node of a pod with claims just before it binds it. One that preempts has a refusal too.
+        # kube-scheduler nominates a node just before it binds a pod with claims. A preempting pod is also marked
+        # unschedulable.
         is_nominated = (
             after.released and not after.unbound and (before.nominated, after.nominated) == ("", after.pinned)
         )
         return is_nominated and self._defer(gang, members)
 
     def defers_claim(self, gang: str, change: mirror.Change, pod: pods.Pod, members: Members) -> bool:
-        """Defer a step towards the allocation of a planned pod's claim until its gang is bound; return whether it is deferred."""
+        """Defer reconciliation for an expected update of a planned pod's claim while pods are unbound. True if deferred."""
         expected = change.before and change.after and _advances(change.before, change.after) and self._is_starting(pod)
         return bool(expected) and self._has_pod_up_to(_UNGATED, members) and self._defer(gang, members)
 
     def defers_until_bound(self, gang: str, members: Members) -> bool:
-        """Defer a gang that only waits for kube-scheduler to bind its pods; return whether it is deferred."""
+        """Defer reconciliation if the gang only waits for kube-scheduler to bind its pods. True if deferred."""
         only_planned = all(self._is_starting(pod) and not pod.unbound for pod in members.values())
         return only_planned and self._has_pod_up_to(_UNGATED, members) and self._defer(gang, members)
 
     def cancel(self, gang: str) -> None:
-        """Take note that a gang is about to be reconciled anyway, or is gone."""
+        """Cancel a gang's deferral timer, because the gang is about to be reconciled or no longer exists."""
         if timer := self._timers.pop(gang, None):
             timer.cancel()
 
@@ -120,7 +123,10 @@ def _step(pod: pods.Pod) -> int:
 
 
 def _advances(before: claims.Claim, after: claims.Claim) -> bool:
-    """Return whether a claim has lost nothing, and its devices have nothing new to report."""
+    """Return whether a claim update is normal progress: it may gain an allocation or consumers, but loses nothing.
+
+    The devices of an already allocated claim, and their binding status, must be unchanged.
+    """
     same_devices = (before.rows, before.unattached) == (after.rows, after.unattached)
     stays = before.uid == after.uid and not after.deleting and set(before.reserved) <= set(after.reserved)
     return stays and (before.rows is None or same_devices)

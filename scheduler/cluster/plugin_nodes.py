@@ -1,7 +1,7 @@
-"""The nodes of device plugins: which devices the fleet gives them, and which pods use those.
+"""Tracks the device inventory of device-plugin nodes, and the pods that use those devices.
 
-A node keeps its devices while pods use them, whatever its kubelet reports meanwhile. An unhealthy GPU or a plugin that
-restarts only makes some of them unallocatable, so no running gang loses its place.
+A node keeps its devices while pods use them, whatever its kubelet reports. An unhealthy GPU or a restarting plugin only
+makes devices unallocatable, so no running gang loses its placement.
 """
 
 from collections import Counter
@@ -14,7 +14,7 @@ from scheduler.objects import node_devices, nodes, pods
 
 @dataclass(frozen=True, slots=True)
 class _Inventory:
-    """The devices of a node by resource, and the resource that counts whole GPUs; "" for none."""
+    """A node's device counts by resource name, and the name of the resource for whole GPUs ("" if there is none)."""
 
     counts: Counter[str]
     gpu_resource: str
@@ -22,16 +22,16 @@ class _Inventory:
 
 @dataclass(slots=True, eq=False)
 class PluginNodes:
-    """Follows nodes, pods and plans.
+    """Tracks each node's device-plugin devices, and the running and planned pods that use them.
 
     Attributes
     ----------
     competitors : dict of UID to Pod
-        Pods that wait for such devices in the queue of another scheduler.
+        Pods that wait for device-plugin devices in another scheduler's queue.
     ungating : set of UID
-        Pods of plans that are being written.
+        Pods whose plans are being written.
     _retained : set of str
-        Nodes that will have other devices once their pods are gone.
+        Nodes whose inventory will change once their pods are gone.
     """
 
     competitors: dict[str, pods.Pod] = field(default_factory=dict)
@@ -43,15 +43,15 @@ class PluginNodes:
     _retained: set[str] = field(default_factory=set)
 
     def pods_on(self, node: str) -> Collection[pods.Pod]:
-        """Return the pods with such devices that are bound to a node or were ungated for it, and have not finished."""
+        """Return the unfinished device-plugin pods that are bound to a node or were ungated for it."""
         return self._pods.get(node, {}).values()
 
     def planned_on(self, node: str) -> Collection[str]:
-        """Return the UIDs of the pods that plans in force put on a node."""
+        """Return the UIDs of the pods that active plans assign to a node."""
         return self._planned.get(node, ())
 
     def change_pod(self, before: pods.Pod | None, after: pods.Pod | None) -> Iterator[str]:
-        """Take a pod that came, changed or went; yield the nodes whose devices may be others now."""
+        """Record an added, modified or deleted pod, and yield the nodes whose device inventory may change as a result."""
         if before is not None:
             self.competitors.pop(before.uid, None)
             there = self._pods.get(before.place, {})
@@ -67,7 +67,7 @@ class PluginNodes:
             self.competitors[after.uid] = after
 
     def change_plan(self, uid: str, node: str) -> Iterator[str]:
-        """Take the planned node of a pod, "" for none; yield the nodes whose devices may be others now."""
+        """Record a pod's planned node ("" clears it), and yield the nodes whose device inventory may change as a result."""
         if before := self._node_of.pop(uid, ""):
             self._planned[before].discard(uid)
             if not self._planned[before]:
@@ -81,19 +81,18 @@ class PluginNodes:
             self.ungating.discard(uid)
 
     def has_own_pods(self, node: nodes.Node) -> bool:
-        """Return whether Muster has planned pods on the device plugin of a node."""
+        """Return whether Muster has placed pods on a node's device-plugin devices."""
         return node.name in self._planned or any(pod.released for pod in self.pods_on(node.name))
 
     def is_known(self, node: nodes.Node) -> bool:
-        """Return whether a node has had such devices, or pods there still have some."""
+        """Return whether a node has a recorded device-plugin inventory, or runs pods that use such devices."""
         return node.name in self._inventories or bool(self._first_seen(node))
 
     def devices(self, node: nodes.Node, contested: bool) -> node_devices.NodeDevices:
-        """Return a node with its devices; none is allocatable where a DRA driver has `contested` them.
+        """Update and return a node's device-plugin inventory, retaining devices that pods may still use.
 
-        Raises
-        ------
-        ValueError
+        If `contested` is true, a DRA driver also serves the devices, and none is allocatable. An invalid inventory
+        raises ValueError.
         """
         labels, counts, last = dict(node.labels), advertised(node), self._inventories.get(node.name)
         reported = inventory = _Inventory(counts, plugin_resources.gpu_resource(labels, counts))
@@ -112,14 +111,14 @@ class PluginNodes:
         return node_devices.of_plugin(node, inventory.counts, inventory.gpu_resource, contested)
 
     def forget(self, name: str) -> None:
-        """Take that a node has left, or has no device plugin any more."""
+        """Drop the inventory of a node that was deleted or no longer has a device plugin."""
         self._inventories.pop(name, None)
         self._retained.discard(name)
 
     def _first_seen(self, node: nodes.Node) -> Counter[str]:
-        """Return what the pods of a node prove that it has: its plugin may have been down since before this process began.
+        """Infer a node's minimum device counts from its pods, in case the plugin has been down since before startup.
 
-        A kubelet that never had the plugin does not name the resource, and starts pods without devices.
+        A kubelet that never had the plugin does not list the resource, and starts pods without devices.
         """
         named, counts, used = dict(node.extended), advertised(node), Counter[str]()
         for pod in self.pods_on(node.name):
@@ -130,5 +129,5 @@ class PluginNodes:
 
 
 def advertised(node: nodes.Node) -> Counter[str]:
-    """Return the accelerators that the kubelet of a node reports, the unhealthy ones too."""
+    """Return the accelerator counts that a node's kubelet reports, including unhealthy devices."""
     return Counter(dict(node.accelerators)) | Counter(dict(plugin_resources.accelerators(node.extended)))

@@ -1,8 +1,8 @@
-"""Claims of ours that several pods name.
+"""Handles Muster-allocated ResourceClaims that several pods share.
 
-A plan gives the devices of a claim to the first of these pods. Then the claim ties the others to their node, and
-kube-scheduler binds them there without a plan: the first one's request has what those of its gang need too. A pod that has
-further claims is planned for those alone, on that node.
+A plan assigns the claim's devices to one pod, the "holder". The allocation then ties the other pods, its "followers",
+to the same node, where kube-scheduler binds them without a plan. The holder's request includes the resources of the
+followers in its gang. A pod with additional claims is planned for only those claims, on that node.
 """
 
 import itertools
@@ -18,11 +18,11 @@ from scheduler.workloads import observed_gangs
 from scheduler.workloads.groups import batch_pod_groups
 
 GIVEN_UP = "whose pods have not terminated yet"
-"""Said of a claim that `given_up` returns."""
+"""The message fragment that describes a claim returned by `given_up`."""
 
 
 def holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
-    """Return a pod whose devices another one uses: that shares all its claims of ours, and gets none itself."""
+    """Return the pod that is assigned the devices which `pod` shares, or None if `pod` needs devices of its own."""
     lent = _lent(pod, known)
     if not lent or len(lent) < len(ownership.planned_claims(pod, known)):
         return None
@@ -31,7 +31,10 @@ def holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
 
 
 def borrowed(pod: pods.Pod, known: world.World) -> dict[str, claims.Claim]:
-    """Return by name the claims that a plan leaves out of a pod which gets devices for others."""
+    """Return, by name, the shared claims to omit from a pod's plan because other pods are assigned their devices.
+
+    The result is empty unless the pod also has claims for which it is assigned devices itself.
+    """
     lent = _lent(pod, known) if len(pod.claims) > 1 else []
     return (
         {claim.name: claim for claim in lent} if lent and len(lent) < len(ownership.planned_claims(pod, known)) else {}
@@ -39,7 +42,10 @@ def borrowed(pod: pods.Pod, known: world.World) -> dict[str, claims.Claim]:
 
 
 def pending_holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
-    """Return a pod of another gang that has still to get the devices for a claim of a pod: they decide its node."""
+    """Return a pod of another gang that must first get devices for a claim it shares with `pod`, or None.
+
+    That allocation determines the node of `pod`.
+    """
     if not may_share(pod):
         return None
     gang = known.gang_of(pod)
@@ -48,9 +54,9 @@ def pending_holder(pod: pods.Pod, known: world.World) -> pods.Pod | None:
 
 
 def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
-    """Return the claims of ours for which a pod gets no devices: another pod does, or they had some before it came.
+    """Return the pod's shared claims whose devices are assigned to another pod or were allocated before it arrived.
 
-    A plan in force stays as it is when the pod has ended that got them, until its gang is adopted anew as the `heir`.
+    If the holder terminates, an active plan stays unchanged until the gang of the `heir` is adopted again.
     """
     if not may_share(pod):
         return []
@@ -68,17 +74,20 @@ def _lent(pod: pods.Pod, known: world.World) -> list[claims.Claim]:
 
 
 def may_share(pod: pods.Pod) -> bool:
-    """Return whether others can name a claim of a pod: one from a template is for one pod, or for a PodGroup."""
+    """Return whether a pod's claims could be shared: it references a claim by name, or belongs to a PodGroup."""
     return bool(pod.group) or not all(ref.template for ref in pod.claims)
 
 
 def stays(pod: pods.Pod) -> bool:
-    """Return whether a pod has neither ended nor been told to."""
+    """Return whether a pod is neither finished, terminating nor being evicted."""
     return not (pod.gone or pod.deleting or pod.evicted)
 
 
 def heir(claim: claims.Claim, known: world.World) -> pods.Pod | None:
-    """Return the pod with which an allocated claim of ours has to count, if no plan gives it to one that stays."""
+    """Return the placed pod that takes over the accounting of a shared claim whose holder is terminating or gone.
+
+    Return None if the planned holder is still active or no other user of the claim is placed.
+    """
     staying = [user for user in _users(claim, known) if stays(user)]
     if any(user.uid == known.receivers.get(claim.uid) for user in staying):
         return None
@@ -89,7 +98,7 @@ def heir(claim: claims.Claim, known: world.World) -> pods.Pod | None:
 
 
 def circles(members: Iterable[pods.Pod], known: world.World) -> list[set[str]]:
-    """Return the sets of pods, by UID, that shared claims tie to one node."""
+    """Return disjoint sets of pod UIDs that must run on the same node because they share claims, directly or transitively."""
     apart: list[set[str]] = []
     for _, users in with_users(members, known):
         circle = {user.uid for user in users}
@@ -100,7 +109,7 @@ def circles(members: Iterable[pods.Pod], known: world.World) -> list[set[str]]:
 
 
 def advice(members: Sequence[pods.Pod], known: world.World) -> str:
-    """Say that several pods of a gang count as one, whose sum a refusal names; "" for none."""
+    """Return a message suffix explaining that pods which share a claim count as one pod, or "" if none do."""
     for pod in members:
         if beside := followers(pod, known):
             claim = next(claim.key for claim, _ in with_users([pod], known))
@@ -112,7 +121,10 @@ def advice(members: Sequence[pods.Pod], known: world.World) -> str:
 
 
 def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: world.World) -> reasons.Rejection:
-    """Return a refusal that does not call the sum of several pods what one pod asks for: the engine sees only one."""
+    """Add the pod count to an `Oversized` rejection whose amount is really the sum of several pods that share a claim.
+
+    The placement engine sees these pods as one.
+    """
     oversized = next((cause for cause in refusal.causes if cause.reason == "Oversized"), None)
     if oversized is None:
         return refusal
@@ -127,7 +139,7 @@ def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], known: wor
 
 
 def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
-    """Return the other living pods of a pod's gang that name a claim of it."""
+    """Return the other unfinished pods of the same gang that share a claim with `pod`."""
     if not may_share(pod):
         return []
     gang = known.gang_of(pod)
@@ -138,18 +150,18 @@ def sharing(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
 
 
 def followers(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
-    """Return the living pods of a pod's gang that use its devices, and so have to be on its node."""
+    """Return the unfinished pods of the same gang that use the devices assigned to `pod`, and so must run on its node."""
     holders = ((user, holder(user, known)) for user in sharing(pod, known))
     return [user for user, first in holders if first is not None and first.uid == pod.uid]
 
 
 def all_followers(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
-    """Return the `followers` of all members of a gang: they are no members themselves."""
+    """Return the pods that only share the devices of a gang's members. They are not listed as members themselves."""
     return [follower for each in seen.members if may_share(each.pod) for follower in followers(each.pod, known)]
 
 
 def together(pod: pods.Pod, others: Iterable[pods.Pod]) -> pods.Pod:
-    """Return a pod that asks of its node what several ask of theirs."""
+    """Return a copy of `pod` with the requests of `others` added, and their node constraints too if it is not placed yet."""
     for other in others:
         waits = not (pod.node or names.PLANNED_RANK in pod.annotations)
         pod = replace(
@@ -171,7 +183,7 @@ def _sum(*several: Iterable[tuple[str, int]]) -> tuple[tuple[str, int], ...]:
 
 
 def _both(own: node_admission.Admission, others: node_admission.Admission) -> node_admission.Admission:
-    """Return what is left of the nodes of two pods that have to share one."""
+    """Intersect the node constraints of two pods that must run on the same node."""
     shared = volumes.joined(own, [others.terms])
     return replace(
         shared,
@@ -182,7 +194,7 @@ def _both(own: node_admission.Admission, others: node_admission.Admission) -> no
 
 
 def is_counted(pod: pods.Pod, planned: Container[str], known: world.World) -> bool:
-    """Return whether a pod's CPU and memory are held by the one whose devices it uses: that is planned, and of its gang."""
+    """Return whether a pod's CPU and memory are already charged to a planned pod of its gang whose claim it shares."""
     first = holder(pod, known)
     if first is None or first.uid not in planned:
         return False
@@ -190,12 +202,12 @@ def is_counted(pod: pods.Pod, planned: Container[str], known: world.World) -> bo
 
 
 def guests(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
-    """Return the lone pods that use the devices of a gang, and leave with it."""
+    """Return the standalone pods that share a gang's claims and are evicted together with the gang."""
     return [other for other in of_other_gangs(seen, known) if leaves_with(seen, other, known)]
 
 
 def of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> list[pods.Pod]:
-    """Return the living pods of other gangs that name a claim for which a gang's pods get the devices."""
+    """Return the unfinished pods of other gangs that share a claim whose devices are assigned to this gang."""
     refs = ((member.pod, ref) for member in seen.members if may_share(member.pod) for ref in member.pod.claims)
     named = (_common(pod, ref, known) for pod, ref in refs if ref.claim not in borrowed(pod, known))
     common = {claim.key: claim for claim in named if claim is not None}
@@ -208,21 +220,22 @@ def of_other_gangs(seen: observed_gangs.ObservedGang, known: world.World) -> lis
 
 
 def leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod may be evicted wherever a gang may: it is alone, and no more important."""
+    """Return whether `other` may be evicted along with the gang: it is standalone, preemptible and of no higher priority."""
     return _may_leave(other, min(member.pod.priority for member in seen.members), known)
 
 
 def _may_leave(other: pods.Pod, least: int, known: world.World) -> bool:
-    """Return whether a pod is alone, preemptible, and of no higher priority than `least`."""
+    """Return whether a pod is standalone, preemptible, and of no higher priority than `least`."""
     gang = known.gang_of(other)
     stays = other.annotations.get(names.PREEMPTIBLE, "true") != "true" or batch_pod_groups.protects(other)
     return gang is not None and gang.kind == "Pod" and not stays and other.priority <= least
 
 
 def given_up(pod: pods.Pod, known: world.World) -> str:
-    """Return a claim of a waiting pod whose users are all evicted or gone, or all end on a node that is closed to it; or "".
+    """Return the key of an allocated shared claim that an unbound pod must not join because it is being vacated, or "".
 
-    A pod that joined them would keep the devices from the gang for which they leave, or the claim on that node.
+    A claim is being vacated if each of its consumers is evicted, deleted, or terminating on a node that the pod does
+    not tolerate. Joining would withhold the devices from the preemptor, or keep the claim on that node.
     """
 
     def leaves(uid: str, closed: bool) -> bool:
@@ -242,13 +255,13 @@ def given_up(pod: pods.Pod, known: world.World) -> str:
 
 
 def being_deleted(pod: pods.Pod, known: world.World) -> str:
-    """Return a claim of a gated pod that is being deleted, "" for none: kube-scheduler would not bind the pod."""
+    """Return the key of a gated pod's claim that is being deleted, or "". kube-scheduler would not bind such a pod."""
     own = (known.claim(pod.namespace, ref.claim) for ref in pod.claims if names.GATE in pod.gates and stays(pod))
     return next((claim.key for claim in own if claim is not None and claim.deleting), "")
 
 
 def follows(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod can be bound beside the one whose devices it uses, and does not start before its own gang."""
+    """Return whether a pod can now be bound next to the holder of its shared claim without starting ahead of its own gang."""
     first, gang = holder(pod, known), known.gang_of(pod)
     if first is None or gang is None or not ((first.node or first.released) and is_served(pod, known)):
         return False
@@ -259,7 +272,7 @@ def follows(pod: pods.Pod, known: world.World) -> bool:
 
 
 def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
-    """Return whether pods share a claim and have devices without a plan: what it holds is another's, counted once."""
+    """Return whether the pods need no plan, because they share claims that are already allocated and charged to another gang."""
     living = [pod for pod in members if not pod.gone]
     shares = any(True for _ in with_users(living, known))
     if not (shares and all(is_served(pod, known) and not _planned(pod, known) for pod in living)):
@@ -268,26 +281,26 @@ def all_served(members: Iterable[pods.Pod], known: world.World) -> bool:
 
 
 def _inherits(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod that runs is the first of its claim by now: its gang counts in the quota, and can be evicted."""
+    """Return whether a running pod is now the holder of its claims, so that its gang uses quota and can be preempted."""
     return bool(pod.node) and not pod.deleting and holder(pod, known) is None
 
 
 def is_served(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod runs, or all its claims have their devices."""
+    """Return whether a pod is bound, or all its Muster claims are allocated and are not being vacated or deleted."""
     own = [known.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, known)]
     allocated = all(claim is not None and claim.rows is not None for claim in own)
     return bool(pod.node) or (allocated and not given_up(pod, known) and not being_deleted(pod, known))
 
 
 def _planned(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether Muster has planned a pod: a plan reserves claims for a pod that is still gated."""
+    """Return whether the API shows a plan for a pod: it has a planned rank, or is gated and has a claim reserved for it."""
     own = [known.claim(pod.namespace, ref.claim) for ref in pod.claims]
     reserved = any(claim is not None and pod.uid in claim.reserved for claim in own)
     return names.PLANNED_RANK in pod.annotations or (names.GATE in pod.gates and reserved)
 
 
 def with_users(members: Iterable[pods.Pod], known: world.World) -> Iterator[tuple[claims.Claim, list[pods.Pod]]]:
-    """Yield the claims of ours that several living pods name, with the pods."""
+    """Yield (claim, pods) for each Muster-allocated claim of `members` that several unfinished pods reference."""
     several = (_common(pod, ref, known) for pod in filter(may_share, members) for ref in pod.claims)
     named = {claim.key: claim for claim in several if claim is not None}
     for _, claim in sorted(named.items()):
@@ -299,22 +312,22 @@ def with_users(members: Iterable[pods.Pod], known: world.World) -> Iterator[tupl
 
 
 def _common(pod: pods.Pod, ref: pods.ClaimRef, known: world.World) -> claims.Claim | None:
-    """Return the claim of a pod's entry if others can use it too: one from a template is for one pod, or for a PodGroup."""
+    """Return the claim behind `ref` if other pods could share it: it is referenced by name or owned by a PodGroup."""
     claim = known.claim(pod.namespace, ref.claim) if ref.claim and (pod.group or not ref.template) else None
     return None if claim is None or (ref.template and claim.owner.kind != "PodGroup") else claim
 
 
 def _users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
-    """Return the living pods that name a claim."""
+    """Return the unfinished pods that reference a claim."""
     named = (known.pod(key) for key in known.gangs.users(claim))
     return [pod for pod in named if pod is not None and not pod.gone]
 
 
 def _first(claim: claims.Claim, known: world.World) -> pods.Pod | None:
-    """Return the pod that gets the devices of a claim.
+    """Return the holder of a shared claim: the pod to which its devices are assigned.
 
-    That is the one to which a plan gives them, or else one that runs, the first for which the claim was reserved. Of pods that
-    wait it is the most important, then one with other claims, then the oldest.
+    This is the pod named in a plan, or else the running pod that comes first in `reservedFor`. Among waiting pods, the
+    highest priority wins, then the most claims, then the oldest.
     """
     users, receiver = _users(claim, known), known.receivers.get(claim.uid)
     given = next((user for user in users if user.uid == receiver), None)
@@ -322,7 +335,7 @@ def _first(claim: claims.Claim, known: world.World) -> pods.Pod | None:
 
 
 def _turn(pod: pods.Pod, claim: claims.Claim, known: world.World) -> tuple[tuple[int, ...], int, str, str]:
-    """Return what orders the pods of a claim; the next leader finds the same order."""
+    """Return the sort key that picks a shared claim's holder among its pods. A new leader computes the same order."""
     planned = _planned(pod, known) or pod.uid in known.planned
     waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, known))
     turn = claim.reserved.index(pod.uid) if not waits and pod.uid in claim.reserved else len(claim.reserved)

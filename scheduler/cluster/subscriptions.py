@@ -1,7 +1,8 @@
-"""Which gangs have to be evaluated again after a change that is not of their own pods, claims or owners.
+"""Tracks which gangs must be reconciled after changes to objects other than their own pods, claims and owners.
 
-Code that reads other objects for a gang subscribes the gang to a `Topic`, which names the changes that may alter what it read.
-A topic also has a cache, which the same changes empty. Topics are declared where they are used; none is registered here.
+Code that reads other objects for a gang subscribes the gang to a `Topic`, which lists the changes that may affect the
+result. Each topic also has a cache, which those changes clear. Topics are declared where they are used and need no
+registration.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
@@ -18,16 +19,16 @@ PUBLISHED_DEVICES, UNSCHEDULABLE_NODES, RESERVED_VOLUMES = "devices", "unschedul
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Topic:
-    """Changes that may alter an answer.
+    """A class of cluster changes that triggers the reconciliation of subscribed gangs and clears a cache.
 
     Attributes
     ----------
     kinds : tuple of str
-        Any change of an object of these kinds does.
+        Any change to an object of these kinds matches.
     of_pod : callable, optional
-        Returns what matters of any pod: a change of that does too. It is false for a pod that does not count.
+        Extracts the relevant state of a pod, or a false value for an irrelevant pod. A change in the result matches.
     only_unbound : bool
-        Gangs whose pods are all bound are not woken.
+        Skip gangs whose pods are all bound.
     """
 
     kinds: tuple[str, ...] = ()
@@ -35,7 +36,6 @@ class Topic:
     only_unbound: bool = False
 
     def matches(self, change: mirror.Change) -> bool:
-        """Return whether a change is one of them."""
         if change.kind != "pods" or self.of_pod is None:
             return change.kind in self.kinds and (change.after is None or change.before != change.after)
         before, after = ((pod and self.of_pod(pod)) or None for pod in (change.before, change.after))
@@ -43,20 +43,20 @@ class Topic:
 
 
 def placement(pod: pods.Pod) -> object:
-    """Return what decides whether, and on which node, a pod counts for other pods."""
+    """Return the pod state that affects the scheduling of other pods: its node, termination state and labels."""
     return pod.node or pod.pinned, pod.gone, pod.finished, pod.deleting, pod.labels
 
 
 DEVICES = Topic((PUBLISHED_DEVICES,), only_unbound=True)
-"""Which node has which devices, and whether they are Muster's."""
+"""Changes in which devices each node publishes, and in whether Muster owns them."""
 
 POD_TERMS = Topic(("nodes", "namespaces", UNSCHEDULABLE_NODES))
-"""What terms of affinity and spread read beside pods: the labels of nodes and namespaces. Pods are followed term by term."""
+"""Node and namespace changes that affect pod affinity and topology spread. Pod changes are tracked per term."""
 
 
 @dataclass(slots=True, eq=False)
 class Subscriptions:
-    """Gangs, by key, by the topics and the terms to which they subscribe."""
+    """Records which gangs subscribe to each `Topic` and to each pod affinity term, and holds the topics' caches."""
 
     _gangs: dict[Topic, set[str]] = field(default_factory=dict)
     _caches: dict[Topic, dict[Hashable, Any]] = field(default_factory=dict)
@@ -70,15 +70,15 @@ class Subscriptions:
         return any(gang in gangs for gangs in self._gangs.values())
 
     def subscribers(self, topic: Topic) -> set[str]:
-        """Return the gangs of a topic: the set itself, to which they are added."""
+        """Return the mutable set of gang keys that subscribe to a topic. Callers subscribe a gang by adding to it."""
         return self._gangs.setdefault(topic, set())
 
     def cache(self, topic: Topic) -> dict[Hashable, Any]:
-        """Return the answers that were stored since a topic last changed."""
+        """Return a topic's mutable cache, which is cleared whenever a change matches the topic."""
         return self._caches.setdefault(topic, {})
 
     def add_terms(self, gang: str, terms: Iterable[pod_terms.Term]) -> None:
-        """Subscribe a gang to the pods that some terms select, and to those that have these terms."""
+        """Subscribe a gang to changes of the pods that the given affinity terms select, and of pods that declare these terms."""
         self.subscribers(POD_TERMS).add(gang)
         own = self._terms.setdefault(gang, set())
         new = set(terms) - own
@@ -93,13 +93,13 @@ class Subscriptions:
             self._by_term.change(("", gang), terms, set())
 
     def notify(self, change: mirror.Change) -> Iterator[tuple[Topic, set[str]]]:
-        """Empty the caches that a change outdates, and yield the topics that it matches with their gangs."""
+        """Clear the caches that a change invalidates, and return each matching topic with its subscribed gangs."""
         for topic, cache in self._caches.items():
             if cache and topic.matches(change):
                 cache.clear()
         return ((topic, gangs) for topic, gangs in self._gangs.items() if gangs and topic.matches(change))
 
     def following(self, pod: pods.Pod, namespace_labels: Mapping[str, str]) -> list[str]:
-        """Return the gangs that subscribe to a pod by a term, sorted."""
+        """Return the sorted keys of gangs subscribed to an affinity term that selects this pod or that this pod declares."""
         terms = self._by_term.about(pod, namespace_labels) | pod_terms.of(pod) if self._by_term else ()
         return sorted({gang for term in terms for _, gang in self._by_term.get(term, ())})

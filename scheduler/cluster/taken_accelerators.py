@@ -1,4 +1,4 @@
-"""Which accelerators of a node are given out already: the machine only counts them, so their names are chosen here."""
+"""Finds the names of the non-GPU accelerators that are in use. The decision machine only tracks their number."""
 
 from collections.abc import Container, Iterable, Mapping
 
@@ -15,14 +15,14 @@ def accelerators(
     in_force: Iterable[plans.Plan],
     leaving: Container[str],
 ) -> Mapping[str, set[str]]:
-    """Return device names by node, for the nodes on which a placement has accelerators.
+    """Return the names of allocated or planned devices on each node where `placement` uses non-GPU accelerators.
 
     Parameters
     ----------
     in_force : iterable of Plan
-        Plans whose devices are promised, written or not.
+        Active plans, whether or not they have been written.
     leaving : container of str
-        UIDs of claims whose devices the machine has given on: they are free before the plan is written.
+        UIDs of claims to ignore. Their devices were reassigned, and will be free before the new plan is written.
     """
     nodes = {fleet.nodes[grant.node].name for grant in placement.grants if grant.accelerators}
     names: dict[str, set[str]] = {node: set() for node in nodes}

@@ -1,4 +1,4 @@
-"""Which standalone pods can do without a pin to their node, and what they are free to do then."""
+"""Decides which standalone pods need no node-affinity pin, because their allocated claim already determines the node."""
 
 from dataclasses import replace
 
@@ -9,14 +9,20 @@ from scheduler.workloads import observed_gangs
 
 
 def is_led_by_claim(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod has no node and no pin, its claim is its own, and only Muster can allocate that again."""
+    """Return whether an unbound, unpinned pod can be steered to its node by its claim's allocation alone.
+
+    The pod must have exactly one claim, created from a template, that no scheduler but Muster could reallocate.
+    """
     if pod.node or (pod.pinned and not pod.loose) or len(pod.claims) != 1 or not pod.claims[0].template:
         return False
     return not ownership.left_alone(replace(pod, gates=()), known) and not known.live.unowned()
 
 
 def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, known: world.World) -> pods.Pod:
-    """Return a pod without the limit for each node that a pin would add to its topology spread, if it gets none."""
+    """Return a standalone pod with its original topology spread rules if it will not be pinned, else the pod unchanged.
+
+    Pinning a pod to a node adds a per-node limit to its topology spread.
+    """
     if not pod.loose_rules or identity.kind != "Pod":
         return pod
     loose = names.PLANNED_NODE in pod.annotations if pod.released else is_led_by_claim(pod, known)

@@ -1,4 +1,4 @@
-"""What the gating webhook may ask of the mirror: whose claims these are, and what is known of a pod's gang."""
+"""The admission webhook's queries against the cluster cache: who allocates a claim, and which gang a pod belongs to."""
 
 import uuid
 from collections.abc import Callable, Mapping, Sequence
@@ -15,12 +15,15 @@ from scheduler.workloads import identities, operators, outlines
 CLAIM = "ResourceClaim"
 
 IDS = uuid.UUID("6f0d3c9e-6f2b-5d0e-9d5a-0f1f6f5f9a11")
-"""Namespace of decision ids (RFC 9562, version 5)."""
+"""The UUID namespace for decision IDs (RFC 9562, version 5)."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Claimed:
-    """The extended resources that Muster plans: they can't be listed, since a class may be still to come."""
+    """A membership test for the extended resources that Muster schedules.
+
+    They cannot be enumerated, because a DeviceClass may not exist yet.
+    """
 
     holds: Callable[[str], bool]
 
@@ -30,38 +33,38 @@ class _Claimed:
 
 @dataclass(slots=True, eq=False)
 class WebhookLookup:
-    """Answers from memory; changes nothing.
+    """Answers the admission webhook's queries from the in-memory cache, without side effects.
 
     Parameters
     ----------
     known : callable
-        The world as it is now; None before it is synced.
+        Returns the cluster cache, or None until it has synced.
     classes : mapping
-        Device class of each extended resource that becomes a claim.
+        The DeviceClass of each extended resource that is converted to a claim.
     """
 
     known: Callable[[], world.World | None]
     classes: Mapping[str, str] = field(default_factory=dict)
 
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
-        """Return the extended resources that become claims, less those that a device plugin gives out on a node."""
+        """Return the DeviceClass of each extended resource to convert, except resources that a device plugin serves on `node`."""
         known = self.known()
         return self.classes if known is None else claimed_resources.listed(self.classes, node, known.live)
 
     def class_of(self, resource: str) -> str:
-        """Return the class of the claim that a resource becomes although `classes` does not list it; "" for none."""
+        """Return the DeviceClass to claim for a resource that is not listed in `classes`, or "" if listed or not converted."""
         known = self.known()
         if resource in self.classes:
             return ""
         return device_classes.implied(resource) if known is None else ownership.class_of(resource, known)
 
     def keeps_resource(self, namespace: str, resource: str) -> bool:
-        """Return whether a resource stays on the pods of a namespace although `classes` lists it."""
+        """Return whether a namespace opts out of converting this extended resource to a claim."""
         known = self.known()
         return known is not None and known.keeps_resource(namespace, resource)
 
     def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
-        """Return whether Muster chooses the node of a pod that keeps an extended resource."""
+        """Return whether Muster chooses the node for a pod that requests `resource` from a device plugin and uses `scheduler`."""
         known = self.known()
         if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator(resource):
             return False
@@ -75,33 +78,32 @@ class WebhookLookup:
         return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
-        """Return the LimitRanges of a namespace."""
         known = self.known()
         return () if known is None else known.limit_ranges(namespace)
 
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a claim or template asks for our devices; None where that is not known."""
+        """Return whether a claim or claim template requests devices that Muster allocates, or None if that is unknown."""
         known = self.known()
         spec = _spec(known, namespace, kind, name) if known else None
         return None if known is None or spec is None else ownership.concerns(spec, known)
 
     def owned(self, namespace: str, kind: str, name: str) -> bool:
-        """Return whether a claim or template is known to ask for devices that were handed to Muster."""
+        """Return whether a cached claim or claim template matches devices that Muster owns."""
         known = self.known()
         spec = _spec(known, namespace, kind, name) if known else None
         return known is not None and spec is not None and ownership.asks_for_owned(spec, known)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
-        """Return the name of the pod's GangPlacement, "" while that is not known."""
+        """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""
         known = self.known()
         objects = outlines.NOTHING if known is None else known.gangs.objects
         identity = identities.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
 
     def accompanies(self, pod: Mapping[str, Any]) -> bool:
-        """Return whether a pod without claims waits until its gang has room."""
+        """Return whether a pod without claims should be gated until the rest of its gang gets devices."""
         known, read = self.known(), pods.read(pod)
-        # PodGroups of Kubernetes wait by themselves.
+        # kube-scheduler already holds back the pods of a native PodGroup.
         if known is None or read.scheduler in ownership.OTHER_SCHEDULERS or read.group:
             return False
         objects, claimed = known.gangs.objects, _Claimed(self._is_planned)
@@ -109,21 +111,21 @@ class WebhookLookup:
         return identity is not None and operators.of(identity).awaits_devices(identity, read, claimed, objects)
 
     def tenant(self, namespace: str, named: str = "") -> str:
-        """Return the tenant of a pod that names one, or none, in a namespace."""
+        """Resolve a pod's tenant from its namespace and the tenant that it requests in `named`, if any."""
         known = self.known()
         return named or namespace if known is None else known.tenant(namespace, named)
 
     def only_tenant(self, namespace: str) -> str:
-        """Return the tenant of all pods of a namespace, whatever they name; "" for none."""
+        """Return the tenant that a namespace's label forces on all of its pods, or "" if there is none."""
         known = self.known()
         labels = known.store["namespaces"].get(("", namespace)) if known is not None else None
         return str((labels or {}).get(names.ONLY_TENANT, ""))
 
     def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
-        """Return the id that all pods of a gang get, from whichever replica, or a new one for a lone pod.
+        """Return a decision ID that is the same for all pods of a gang on every replica, or a random ID for a standalone pod.
 
-        It is made of the owner and the gang's name: the pods of a gang are created within milliseconds, before any of
-        them is seen here. A gang without an owner whose name is used again gets its old id, unless the user gives one.
+        The ID is derived from the owner's UID and the gang's name, because a gang's pods are created before any of them
+        reaches the cache. An ownerless gang that reuses a name gets the old ID, unless the user supplies one.
         """
         if not gang:
             return uuid.uuid4().hex
@@ -142,5 +144,5 @@ def _spec(known: world.World, namespace: str, kind: str, name: str) -> claims.Sp
 
 
 def shared_id(owner: str, namespace: str, gang: str) -> str:
-    """Return the decision id of a gang, by the UID of the JobSet or controller that owns its pods."""
+    """Derive a gang's decision ID from its namespace, its name and the UID of the JobSet or controller that owns its pods."""
     return uuid.uuid5(IDS, f"{owner}/{namespace}/{gang}").hex

@@ -1,4 +1,4 @@
-"""All that the scheduler knows of the cluster: mirrored objects, the fleet, gangs by pod, and what changed."""
+"""The scheduler's cluster cache: mirrored API objects, the node inventory, the gang index and pending changes."""
 
 import asyncio
 import contextlib
@@ -49,12 +49,12 @@ Answer = TypeVar("Answer")
 
 
 def read_template(item: dict[str, Any]) -> claims.Spec:
-    """Project a ResourceClaimTemplate to the spec of its claims."""
+    """Extract the claim spec from a ResourceClaimTemplate."""
     return claims.read_spec((item.get("spec") or {}).get("spec") or {})
 
 
 def read_ordinals(item: dict[str, Any]) -> range:
-    """Project a StatefulSet to the numbers of the pods that it wants."""
+    """Return the range of pod ordinals that a StatefulSet should have. It is empty while the set is being deleted."""
     spec = item.get("spec") or {}
     first, replicas = (spec.get("ordinals") or {}).get("start") or 0, spec.get("replicas")
     wanted = 0 if "deletionTimestamp" in item["metadata"] else 1 if replicas is None else replicas
@@ -62,12 +62,11 @@ def read_ordinals(item: dict[str, Any]) -> range:
 
 
 def read_priority(item: dict[str, Any]) -> JsonObject:
-    """Project a PriorityClass to what it gives a gang, and whether it is for pods that name none."""
+    """Extract the value, preemption policy and `globalDefault` flag of a PriorityClass."""
     return {**batch_pod_groups.read_class(item), "globalDefault": bool(item.get("globalDefault"))}
 
 
 def read_labels(item: dict[str, Any]) -> Mapping[str, str]:
-    """Project a namespace to its labels."""
     labels: Mapping[str, str] = item["metadata"].get("labels") or {}
     return labels
 
@@ -85,7 +84,7 @@ KUEUE_KINDS = (
     mirror.Kind(kueue.FLAVORS, _each(kueue.GROUP, kueue.FLAVORS, *kueue.VERSIONS), kueue.read_flavor),
     mirror.Kind(kueue.WORKLOADS, _each(kueue.GROUP, kueue.WORKLOADS, *kueue.VERSIONS), kueue.read_workload),
 )
-"""What the admission check has to know."""
+"""The kinds that the Kueue admission check needs."""
 
 _OWN_KINDS = (
     mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing),
@@ -132,7 +131,7 @@ _OWN_KINDS = (
 
 
 def watched() -> tuple[mirror.Kind, ...]:
-    """Return the scheduler's own kinds, and those of the operators."""
+    """Return all kinds to watch: the scheduler's own, and the kinds that operators register."""
     theirs = (
         mirror.Kind(
             store,
@@ -148,7 +147,7 @@ def watched() -> tuple[mirror.Kind, ...]:
 
 
 KINDS = watched()
-"""What is watched. Kinds that the server does not have are skipped, and picked up when they are installed."""
+"""All watched kinds. A kind that the server lacks is skipped until it is installed."""
 
 VOLUMES = (*volumes.KINDS, "csidrivers", "csistoragecapacities")
 
@@ -159,71 +158,71 @@ UNPUBLISHED = "pods use its devices, but none are published"
 
 @dataclass(slots=True, eq=False)
 class World:
-    """The mirror with what is derived from it.
+    """The cluster cache: the mirror of API objects, indexes derived from it, and changes that the control loop must process.
 
     Attributes
     ----------
     wake : Event
-        Set whenever something changed.
+        Set on every change, to wake the control loop.
     moved_pods, moved_claims : dict of UID
-        Those that changed since they were last looked at, the last state before for those that are gone.
+        Pods and claims with unprocessed changes. A deleted object appears in its last state.
     by_uid : dict of UID to key
-        Pods that exist.
+        All existing pods.
     rejected_gone : set of UID
-        Pods of plans that their kubelets did not admit, and that are deleted.
+        Planned pods that their kubelet rejected and that have since been deleted.
     moved_pools : set of str
-        Pools of which a device was allocated or given back since they were last looked at.
+        Pools with unprocessed allocations or deallocations.
     devices_changed : bool
-        Slices or taint rules changed since their taints were last looked at.
-    fleet_changed : bool
+        Slices or taint rules changed since device taints were last processed.
     on_pool : dict of node to claims
-        Allocated claims by the pools of their devices.
+        Allocated claims, by the pools of their devices.
     repelling : PodTerms
-        Required anti-affinity, with the pods that have it.
+        Required anti-affinity terms, with the pods that declare them.
     mounting : dict of key to set of key
-        Pods by the PersistentVolumeClaims that they name, and by the disks that they name without one.
+        The pods that use each PersistentVolumeClaim or inline disk.
     meant : dict of str to set of key
-        PersistentVolumes by the only claim, as ``namespace/name``, that may be bound to them.
+        PersistentVolumes by their `claimRef`, as ``namespace/name``.
     device_kinds : Counter of DeviceKind
-        What claims and their templates ask for.
+        The kinds of devices that claims and claim templates request.
     foreign_claims : dict of key to Claim
-        Those that have devices of other drivers on one node.
+        Claims that have node-local devices of third-party drivers.
     foreign_changed : bool
-        These two or the fleet changed since the devices of other drivers were last reported.
+        `device_kinds`, `foreign_claims` or the fleet changed since third-party devices were last reported.
     standalone : dict of key to Claim
-        Allocated claims that were not made for one pod, or are reserved for something that is no pod.
+        Allocated claims that no pod owns, or that are reserved for a consumer other than a pod.
     unreleased : set of (pool, claim UID)
-        Claims that should be free by now: all pods for which they are reserved have left, or should have.
+        Claims that are overdue for deallocation: all their pods have terminated or should have.
     zone_labels : Counter of frozenset of str
-        Nodes, by which of the `volumes.ZONE_LABELS` they have.
+        The number of nodes with each combination of `volumes.ZONE_LABELS` keys.
     planned : Mapping of pod UID to node
-        What the plans in force say, also before it is written.
+        The node of each pod in an active plan, even before the plan is written.
     holders : Mapping of pod UID to str
-        The gangs of these plans, as the machine calls them.
+        The gang of each planned pod, by its name in the decision machine.
     receivers : dict of claim UID to pod UID
-        For which pod these plans give a claim its devices.
+        The pod to which an active plan assigns each claim's devices.
     leaving : dict of pod UID to Identity
-        Pods that were evicted and are not gone yet, with the gang that takes their place.
+        Evicted pods that still exist, with the gang that preempted them.
     kept_volumes : dict of key to (str, float)
-        PersistentVolumeClaims that are kept for a gang, which others have left them for, and until when.
+        PersistentVolumeClaims reserved for a gang that preempted their users, with the expiry time.
     thought_away : frozenset of str
-        Pods by UID that do not count as users of volumes while it is asked what others could do without them.
+        UIDs of pods whose volumes are ignored while their preemption is simulated.
     stalled : dict of UID to set of key
-        Pods of which a container can't be made, by their controller.
+        Pods with a container that cannot be created, by controller.
     with_quota : frozenset of str
-        The tenants that the quotas name.
+        The tenants that have a quota.
     tenant_namespaces : dict of tenant to tuple of str
-        For each Tenant object, the namespaces whose pods may name it.
+        For each Tenant object, the namespaces whose pods may use it.
     unmade : dict of key to str
-        Why the API server refuses claim templates that the leader has to make.
+        The API server's error for each claim template that the leader failed to create.
     wishing : PodTerms
-        Preferred affinity, with the pods that have it.
+        Preferred affinity and anti-affinity terms, with the pods that declare them.
     indexed : PodSets
-        The pods by namespace, node and label.
+        Pods by namespace, node and label.
     unsettled : set of key
-        Those of `standalone` that may have lost the pod for which a plan gives them devices; the reader removes the others.
+        Claims in `standalone` that may have lost the pod their devices are assigned to. The reader removes false
+        alarms.
     adds_tolerations : bool
-        Whether the API server is known to run the admission plugin ExtendedResourceToleration.
+        Whether the API server was found to run the ExtendedResourceToleration admission plugin.
     """
 
     api: client.Client
@@ -277,7 +276,7 @@ class World:
 
     @contextlib.contextmanager
     def unchanged(self) -> Iterator[None]:
-        """Have `once` keep its answers during a block that changes nothing and does not wait."""
+        """Enable memoization in `once` for the duration of a block. The block must not modify the cache or await."""
         outer, self._answers = self._answers, {}
         try:
             yield
@@ -285,15 +284,18 @@ class World:
             self._answers = outer
 
     def once(self, question: Hashable, find: Callable[[], Answer]) -> Answer:
-        """Return what `find` does. The pods of a gang ask the same of the others, and `unchanged` has that found once."""
+        """Return `find()`, memoized under the key `question` while inside an `unchanged` block.
+
+        This avoids repeating a gang-wide computation for each pod of the gang.
+        """
         return find() if self._answers is None else _memoized(self._answers, question, find)
 
     def cached(self, topic: subscriptions.Topic, question: Hashable, find: Callable[[], Answer]) -> Answer:
-        """Return what `find` does; it is called again only after a change that a topic names."""
+        """Return `find()`, cached under the key `question` until a change matches `topic`."""
         return _memoized(self.gangs.subscriptions.cache(topic), question, find)
 
     def subscribe(self, pod: pods.Pod, topic: subscriptions.Topic) -> None:
-        """Have the gang of a pod evaluated again after each change that a topic names; a template has no gang."""
+        """Reconcile the pod's gang after every change that matches `topic`. Do nothing for a template, which has no gang."""
         if (gang := self.gang_of(pod)) is not None:
             self.gangs.subscriptions.subscribers(topic).add(gang.key)
 
@@ -306,7 +308,7 @@ class World:
         self.wake.set()
 
     def rewind(self, uncounted: dict[str, pods.Pod]) -> None:
-        """Have everything count as changed again, as after the first lists, for a new loop; of the pods only some, by UID."""
+        """Mark all cached state as unprocessed for a new control loop. Of the pods, only `uncounted` (by UID) are marked."""
         self.moved_pods = uncounted
         self.moved_claims = {claim.uid: claim for claim in self.store["claims"].values()}
         self.moved_pools = set(self.on_pool)
@@ -317,12 +319,12 @@ class World:
         self.gangs.dirty = {gang.key: gang for gang in self.gangs.heeded()}
 
     def count_largest_sums(self) -> None:
-        """Have pods that are resized count as from Kubernetes 1.37 on; before the mirror runs."""
+        """Account for in-place pod resizes as Kubernetes 1.37 and later do. Call this before the mirror runs."""
         read = functools.partial(pods.read, largest_sum=True)
         self.store.kinds = tuple(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
 
     def changed(self, change: mirror.Change) -> None:
-        """Take note of a change and wake the control loop."""
+        """Update all indexes for a watch event, notify listeners, and wake the control loop."""
         self.wake.set()
         if change.kind == "nodes":
             self._zoned(change)
@@ -361,21 +363,21 @@ class World:
     def compile(
         self, chosen: scoring_policies.ScoringPolicy, expected: targets.TargetWorkload | None = None
     ) -> fleet.Compiled:
-        """Return the fleet of this moment; nodes whose devices pods have, and which publish none, are among those left out."""
+        """Compile the current inventory, also listing as rejected the nodes that have allocated devices but publish none."""
         compiled = self.live.compile(chosen, expected)
         self.gangs.note_levels(compiled.spellings)
         silent = dict.fromkeys(filter(self._is_silent, self.on_pool), UNPUBLISHED)
         return replace(compiled, rejected={**silent, **compiled.rejected}) if silent else compiled
 
     def _devices_in_use(self, node: str) -> Iterator[tuple[str, str]]:
-        """Yield the allocated devices of a node that Muster plans, each after the UID of its claim."""
+        """Yield (claim UID, device name) for each allocated device of a supported GPU or NIC driver on a node."""
         drivers = (*self.options.drivers, *vendors.NICS)
         for claim in self.on_pool.get(node, {}).values():
             own = (row for row in claim.rows or () if row.pool == node and row.driver in drivers)
             yield from ((claim.uid, row.device) for row in own)
 
     def _is_silent(self, node: str) -> bool:
-        """Return whether pods have devices on a node that has published none since this scheduler began."""
+        """Return whether a node has allocated devices but has published none since this scheduler started."""
         machine = self.live.machine(node)
         if machine is None or machine.driver:
             return False
@@ -383,24 +385,27 @@ class World:
         return any(self.options.plans(row) and not self.live.publishes(node, row.driver) for row in rows)
 
     def look_for(self, wanted: node_admission.Admission) -> bool:
-        """Have the labels and taints that a pod's place depends on kept with the nodes; return whether that is news."""
+        """Start tracking the node labels and taints that a pod's constraints use.
+
+        Return whether the fleet needs recompiling.
+        """
         news = self.live.look_for(wanted)
         self.fleet_changed |= news
         return news
 
     def awaits_labels(self, wanted: node_admission.Admission) -> bool:
-        """Return whether only the next turn knows which nodes a pod selects, and have that turn come at once."""
+        """Return whether the fleet must be recompiled before these node constraints can be evaluated. If so, wake the loop."""
         if awaits := self.look_for(wanted) or self.fleet_changed:
             self.wake.set()
         return awaits
 
     def look_for_labels(self, terms: Iterable[pod_spreading.AffinityTerm]) -> None:
-        """Have the labels kept with the nodes by which some terms compare them."""
+        """Start tracking the node labels that the given affinity terms use as topology keys."""
         for term in terms:
             self.look_for(node_admission.Admission((node_admission.Requirement(term.topology, "Exists"),)))
 
     def _pod(self, change: mirror.Change) -> None:
-        """Keep the indexes of pods. Most pods have no claim, volume or term, and skip these."""
+        """Update the pod indexes. Most pods have no claims, volumes or affinity terms, and skip those indexes."""
         first, last, moved = change.before or change.after, change.after or change.before, _by_uid(change)
         self.moved_pods |= moved
         self.indexed.change(change)
@@ -426,13 +431,13 @@ class World:
             self.wake.set()
 
     def _repel(self, change: mirror.Change) -> None:
-        """Keep which pods keep others off."""
+        """Index a changed pod's affinity terms, and subscribe the waiting gangs that any new term selects."""
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
         new = (*self.repelling.change(change.key, repelled, repels), *self.wishing.change(change.key, wished, wishes))
         spread = after.soft_spreads if after is not None and after.has_devices else ()
         self.look_for_labels((*new, *spread, *(after.affinity if after is not None and not after.finished else ())))
-        for term in new:  # the gangs that it selects do not follow it yet
+        for term in new:  # the gangs that it selects are not subscribed yet
             for pod in self.indexed.selected(term.pods, self.indexed.waiting):
                 gang = self.gang_of(pod)
                 if gang is not None and (pod.has_devices or gang.key in self.gangs.subscriptions):
@@ -444,22 +449,24 @@ class World:
                 self.gangs.mark(gang)
 
     def follow_terms(self, pod: pods.Pod) -> None:
-        """Have the gang of a pod looked at again when a pod comes or goes that it selects, or that selects it."""
+        """Subscribe a pod's gang to changes of pods that its affinity or spread terms select, or whose terms select it."""
         if (gang := self.gang_of(pod)) is not None:
             labels = self.namespace_labels(pod)
             of_others = self.repelling.about(pod, labels) | self.wishing.about(pod, labels)
             self.gangs.subscriptions.add_terms(gang.key, pod_terms.of(pod) | of_others)
 
     def namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
-        """Return the labels of the namespace of a pod."""
         return self.store["namespaces"].get(("", pod.namespace)) or {}
 
     def unsettle(self, namespace: str, named: Iterable[str]) -> None:
-        """Take note that some claims have other pods or another receiver."""
+        """Flag shared claims for a check of which pod holds their devices, because their pods or their plan changed."""
         self.unsettled.update(key for name in named if (key := (namespace, name)) in self.standalone)
 
     def _stall(self, change: mirror.Change) -> None:
-        """Keep the stalled pods of each controller, and have waiting gangs looked at again when it has some, or no more."""
+        """Index pods whose containers cannot be created by controller.
+
+        Waiting gangs are reconciled when a controller gets its first such pod or loses its last.
+        """
         before, after = (pod.owner.uid if pod and pod.stalled else "" for pod in (change.before, change.after))
         if before == after:
             return
@@ -471,14 +478,14 @@ class World:
             self.gangs.mark_waiting(new_kinds=True)
 
     def _zoned(self, change: mirror.Change) -> None:
-        """Keep which zone labels nodes have."""
+        """Update the count of nodes for each combination of zone label keys."""
         for node, step in ((change.after, 1), (change.before, -1)):
             if node is not None:
                 self.zone_labels[frozenset(key for key, _ in node.labels if key in volumes.ZONE_LABELS)] += step
         self.zone_labels = +self.zone_labels
 
     def _volume(self, change: mirror.Change) -> None:
-        """Keep the labels that a volume reads, and the volumes that are meant for a claim."""
+        """Handle a changed storage object: track the node labels that it selects, and index volumes by `claimRef`."""
         if isinstance(change.after, volumes.StorageClass | volumes.Volume):
             self.look_for(node_admission.Admission(terms=change.after.nodes))
         if isinstance(change.after, volumes.Volume) and change.after.zones:
@@ -490,7 +497,7 @@ class World:
             self.mounted.touch_all()
 
     def _named(self, change: mirror.Change) -> None:
-        """Keep the key of each pod by its UID."""
+        """Update the indexes that are keyed by pod UID."""
         if change.before is not None:
             self.by_uid.pop(change.before.uid, None)
             if change.after is None or change.after.uid != change.before.uid:
@@ -503,27 +510,30 @@ class World:
             self.by_uid[change.after.uid] = change.key
 
     def _mount(self, change: mirror.Change) -> None:
-        """Keep the pods of each PersistentVolumeClaim."""
+        """Update the indexes of pods by volume, and of volume users by node."""
         for pod, there in ((change.before, False), (change.after, True)):
             for name in pod.mounts if pod is not None else ():
                 pod_sets.enter(self.mounting, (change.key[0], name), change.key, there)
         self._place_volumes(change.key, change.after)
 
     def replanned(self, uid: str) -> None:
-        """Take note that `planned` has another node for a pod, or none any more."""
+        """Update the dependent indexes after a pod's entry in `planned` was set, changed or removed."""
         self._refresh_nodes(self.live.plugins.change_plan(uid, self.planned.get(uid, "")))
         if (pod := self.pod_of(uid)) is not None:
             self._place_volumes(self.by_uid[uid], pod)
-            if not self.node_of(pod):  # the plan was never written, so no change of the pod tells of its end
+            if not self.node_of(pod):  # the plan was never written, so no pod event reports its removal
                 self._mark_following(pod)
 
     def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
-        """Keep on which node the volumes of a pod are; others may keep a gated pod from the one node that it names."""
+        """Record the node that a pod's volumes count against.
+
+        A gated pod without a plan counts nowhere, even if it names a node, because it may never get that node.
+        """
         waits = pod is not None and pod.gates and pod.uid not in self.planned
         self.mounted.put(key, "" if pod is None or pod.finished or waits or not pod.mounts else self.node_of(pod))
 
     def _allocated(self, change: mirror.Change) -> None:
-        """Keep the claims of each pool, and the labels by which an allocation selects its nodes."""
+        """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
         if change.after is not None and change.after.reach:
             self.look_for(node_admission.Admission(terms=change.after.reach))
         for row in change.before.rows or () if change.before else ():
@@ -553,7 +563,7 @@ class World:
             self.foreign_claims[change.key], self.foreign_changed = change.after, True
 
     def _ask(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
-        """Keep which kinds of devices are asked for."""
+        """Update the counts in `device_kinds` after the spec of a claim or claim template changed."""
         for spec, step in ((after, 1), (before, -1)) if before != after else ():
             for kind in map(claim_drivers.kind_of, spec.requests if spec else ()):
                 self.foreign_changed |= kind not in self.device_kinds
@@ -576,7 +586,7 @@ class World:
             self.recount({key for keys in self.mounting.values() for key in keys})
 
     def recount(self, keys: Iterable[mirror.Key]) -> None:
-        """Have pods looked at again that may hold more of their node, or less, than was counted; also those of gangs."""
+        """Queue pods and their gangs for processing, because the resources that they occupy may have changed."""
         for key in sorted(keys):
             pod, gang = self.pod(key), self.gangs.gang_of(key)
             if pod is not None and gang is not None:
@@ -584,18 +594,17 @@ class World:
                 self.gangs.mark(gang.key)
 
     def sharing(self, pod: pods.Pod, claim: str) -> Iterator[pods.Pod]:
-        """Yield the other pods that name a PersistentVolumeClaim of a pod, have a node, and have not finished."""
+        """Yield the other unfinished pods that use the same PersistentVolumeClaim and are bound or planned to a node."""
         for key in sorted(self.mounting.get((pod.namespace, claim), ())):
             other = self.pod(key)
             if other is not None and other.uid != pod.uid and self.node_of(other) and not other.finished:
                 yield other
 
     def node_of(self, pod: pods.Pod) -> str:
-        """Return where a pod runs, or will by its plan; "" for a pod that has no node yet."""
+        """Return the node that a pod is bound, pinned or planned to, or "" if there is none yet."""
         return pod.node or pod.pinned or self.planned.get(pod.uid, "")
 
     def pod(self, key: mirror.Key) -> pods.Pod | None:
-        """Return a pod that exists."""
         pod: pods.Pod | None = self.store["pods"].get(key)
         return pod
 
@@ -604,38 +613,35 @@ class World:
         return self.gangs.gang_of((pod.namespace, pod.name))
 
     def pod_of(self, uid: str) -> pods.Pod | None:
-        """Return a pod that exists by its UID."""
         return self.pod(self.by_uid[uid]) if uid in self.by_uid else None
 
     def missing_templates(self, pod: pods.Pod) -> list[str]:
-        """Return the templates of a pod's claims that the leader has still to make."""
+        """Return the names of Muster-generated claim templates that a pod references but that do not exist yet."""
         ours = (ref.template for ref in pod.claims if names.CLAIM_TEMPLATE.fullmatch(ref.template))
         return [template for template in ours if (pod.namespace, template) not in self.store["templates"]]
 
     def refuse_template(self, key: mirror.Key, why: str) -> None:
-        """Note why the leader can't make a template, and have the gangs looked at again that wait for it."""
+        """Record why a claim template could not be created, and queue the gangs that wait for it."""
         if key not in self.store["templates"] and self.unmade.get(key) != why:
             self.unmade[key] = why
             self.gangs.change(mirror.Change("templates", key, None, None))
             self.wake.set()
 
     def claim(self, namespace: str, name: str) -> claims.Claim | None:
-        """Return a claim that exists."""
         claim: claims.Claim | None = self.store["claims"].get((namespace, name))
         return claim
 
     def device_classes(self) -> dict[str, device_classes.DeviceClass]:
-        """Return the device classes by name."""
         return {name: device_class for (_, name), device_class in self.store["classes"].items()}
 
     def present(self, *kinds: str) -> Iterator[mirror.Change]:
-        """Yield what is there as if it came just now."""
+        """Yield a synthetic "added" change for every cached object of the given kinds."""
         for kind in kinds:
             for key, item in self.store[kind].items():
                 yield mirror.Change(kind, key, None, item)
 
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults:
-        """Return what admission does to the pods of a namespace."""
+        """Return the defaults and rewrites that API admission applies to new pods in a namespace."""
         runtimes = {name: item for (_, name), item in self.store["runtimeclasses"].items()}
         priorities = {name: item for (_, name), item in self.store["priorityclasses"].items()}
         return replace(
@@ -648,7 +654,7 @@ class World:
         )
 
     def keeps_resource(self, namespace: str, resource: str) -> bool:
-        """Return whether the pods of a namespace ask device plugins for a resource, even if it becomes a claim elsewhere."""
+        """Return whether a namespace is labelled to request this accelerator from device plugins instead of through claims."""
         labels: Mapping[str, str] = self.store["namespaces"].get(("", namespace)) or {}
         return labels.get(names.DEVICE_PLUGIN) == "true" and plugin_resources.is_accelerator(resource)
 
@@ -658,23 +664,23 @@ class World:
         return claimed_resources.class_of(resource, node, self.store["classes"], self.live)
 
     def limit_ranges(self, namespace: str) -> list[JsonObject]:
-        """Return the LimitRanges of a namespace."""
         return [item for (space, _), item in self.store["limitranges"].items() if space == namespace]
 
     def managed(self, namespace: str) -> bool:
-        """Return whether the webhook is asked about the pods of a namespace; about those of the control plane it never is."""
+        """Return whether a namespace is labelled so that Muster's webhook handles its pods. kube-system never qualifies."""
         labels: Mapping[str, str] = self.store["namespaces"].get(("", namespace)) or {}
         return labels.get(names.MANAGED) == "true" and namespace != "kube-system"
 
     def tenant(self, namespace: str, named: str = "") -> str:
-        """Return the tenant of a pod that names one, or none, in a namespace."""
+        """Resolve a pod's tenant from its namespace and the tenant that it requests in `named`, if any."""
         labels = self.store["namespaces"].get(("", namespace)) or {}
         return tenants.of(namespace, labels, named, may_name=self.may_name)
 
     def may_name(self, namespace: str, tenant: str) -> bool:
-        """Return whether the pods of a namespace may name a tenant.
+        """Return whether pods in a namespace are allowed to run under the given tenant.
 
-        One whose own tenant has an object may invent none: that would escape its limits, and have a share of its own.
+        A namespace whose default tenant has a Tenant object may not use an undefined tenant, which would escape its
+        limits and get a separate fair share.
         """
         allowed = self.tenant_namespaces.get(tenant)
         if allowed is None:
@@ -693,17 +699,17 @@ def _has_terms(pod: pods.Pod) -> bool:
 
 
 def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[pod_spreading.AffinityTerm]]:
-    """Return the terms of a pod that count for others: its required anti-affinity, and its wishes."""
+    """Return the terms with which an unfinished pod affects other pods: (required anti-affinity, preferred terms)."""
     if pod is None or pod.finished:
         return set(), set()
     return {term for term in pod.affinity if term.apart}, {term for _, term in (*pod.wishes, *pod.prefers_apart)}
 
 
 def _by_uid(change: mirror.Change) -> dict[str, Any]:
-    """Return an object as it is now; one that another took the name of as well."""
+    """Return the latest state of the changed object by UID. If it was recreated under the same name, include both objects."""
     return {item.uid: item for item in (change.before, change.after) if item is not None}
 
 
 def _moved(before: Any, after: Any) -> bool:
-    """Return whether a slice went from one node to another; no other value of the fleet can."""
+    """Return whether the object is a ResourceSlice whose node name changed."""
     return isinstance(before, resource_slices.ResourceSlice) and before.node != after.node

@@ -1,1 +1,1 @@
-"""Look-ups that spare a look at every pod of the cluster."""
+"""Indexes and caches that avoid scanning or decoding every pod in the cluster."""

@@ -1,4 +1,4 @@
-"""The pods of a cluster by namespace, node and label."""
+"""Indexes the pods of a cluster by namespace, node and label."""
 
 import bisect
 from collections.abc import Container, Iterator, Sequence, Set
@@ -16,18 +16,18 @@ NONE: Set[mirror.Key] = frozenset()
 
 @dataclass(slots=True, eq=False)
 class PodSets:
-    """Sets of pods that follow each change.
+    """Incrementally maintained indexes of pods by namespace, node, label and DaemonSet.
 
     Attributes
     ----------
     waiting : set of key
-        Pods without a node that may still get one.
+        Unbound pods that can still be scheduled.
     of_daemons : dict of UID to list of key
         The pods of each DaemonSet, sorted.
     unbound_daemons : set of key
-        Those of them that are `waiting`.
+        The DaemonSet pods in `waiting`.
     _by_label : dict of label to dict of value to set of key
-        Only for labels that a selector has asked for: many others have a value for each pod.
+        Covers only labels that a selector has used, because many other labels have a unique value per pod.
     """
 
     store: mirror.Mirror
@@ -40,11 +40,14 @@ class PodSets:
     _readable: Container[str] | None = None
 
     def for_question(self, readable: Container[str] | None) -> "PodSets":
-        """Return a copy in which selectors find only pods of some namespaces, None for all; it can't follow changes."""
+        """Return a copy for what-if queries whose selectors match only pods in the `readable` namespaces (None for all).
+
+        The copy must not be fed watch events.
+        """
         return replace(self, _by_label=dict(self._by_label), _readable=readable)
 
     def change(self, change: mirror.Change) -> None:
-        """Take note of a pod that is new, different or gone."""
+        """Update the indexes for an added, modified or deleted pod."""
         key = change.key
         for pod, there in ((change.before, False), (change.after, True)):
             if pod is None:
@@ -71,7 +74,7 @@ class PodSets:
             del self.of_daemons[owner]
 
     def of(self, keys: Set[mirror.Key]) -> list[pods.Pod]:
-        """Return some pods, by name."""
+        """Return the pods with the given keys, sorted by key."""
         every = self.store["pods"]
         return [every[key] for key in sorted(keys)]
 
@@ -80,19 +83,19 @@ class PodSets:
         return set(self._by_namespace)
 
     def in_namespace(self, namespace: str) -> list[pods.Pod]:
-        """Return the pods of a namespace, by name."""
+        """Return the pods in a namespace, sorted by name."""
         return self.of(self._by_namespace.get(namespace, NONE))
 
     def on_node(self, node: str) -> list[pods.Pod]:
-        """Return the pods that are bound to a node, by name."""
+        """Return the pods that are bound to a node, sorted by key."""
         return self.of(self._by_node.get(node, NONE))
 
     def with_label(self, label: str, value: str) -> list[pods.Pod]:
-        """Return the pods of all namespaces that have a label with a value, by name."""
+        """Return the pods in all namespaces that have the label `label=value`, sorted by key."""
         return self.of(self._labelled(label).get(value, NONE))
 
     def selected(self, selector: pod_spreading.PodSelector, among: Set[mirror.Key] | None = None) -> Iterator[pods.Pod]:
-        """Yield the pods that a selector means, in no order; of all pods, or `among` some."""
+        """Yield the pods that match a selector, in no particular order. `among` restricts the search to the given keys."""
         every, namespaces = self.store["pods"], self.store["namespaces"]
         fewest = min(self._supersets(selector, among), key=lambda sets: sum(map(len, sets)))
         for key in (key for keys in fewest for key in keys if among is None or key in among):
@@ -105,7 +108,7 @@ class PodSets:
     def _supersets(
         self, selector: pod_spreading.PodSelector, among: Set[mirror.Key] | None
     ) -> Iterator[Sequence[Set[mirror.Key]]]:
-        """Yield ways to cover all pods that a selector means with sets that share no pod."""
+        """Yield alternative index lookups for a selector. Each is a list of disjoint sets that contain all matching pods."""
         yield [self.store["pods"].keys() if among is None else among]
         if selector.among is None:
             yield [self._by_namespace.get(name, NONE) for name in set(selector.namespaces)]
@@ -116,7 +119,7 @@ class PodSets:
                 yield list(self._labelled(wanted.key).values())
 
     def _labelled(self, label: str) -> Sets:
-        """Return the pods by their values of a label; only the first question for a label reads all pods."""
+        """Return pod keys grouped by their value of a label. The index is built on first use by scanning all pods."""
         if label not in self._by_label:
             sets = self._by_label[label] = {}
             for key, pod in self.store["pods"].items():
@@ -126,7 +129,7 @@ class PodSets:
 
 
 def enter(sets: dict[Name, set[mirror.Key]], name: Name, key: mirror.Key, there: bool) -> None:
-    """Put a pod into a set or take it out; no set stays empty."""
+    """Add `key` to `sets[name]` if `there` is true, and remove it otherwise. Empty sets are deleted."""
     if there:
         sets.setdefault(name, set()).add(key)
     elif name in sets:

@@ -1,4 +1,4 @@
-"""Terms of affinity that pods have, found by a pod that they select."""
+"""Indexes pod affinity terms, so that the terms which select a given pod can be found quickly."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -10,17 +10,17 @@ from scheduler.objects import pod_spreading, pods
 Term = pod_spreading.AffinityTerm
 
 Mark = tuple[str, ...]
-"""What a pod has: a label with its value, a label with any value, or nothing."""
+"""An index key: `(label, value)`, `(label,)` for any value, or `()` for every pod."""
 
 
 @dataclass(slots=True, eq=False)
 class PodTerms(Mapping[Term, set[mirror.Key]]):
-    """The pods that have each term.
+    """Maps each affinity term to the pods that declare it.
 
     Attributes
     ----------
     _by_mark : dict of Mark to set of AffinityTerm
-        A term selects only pods with one of its marks.
+        Terms by required label. A term can only select pods that match one of its index keys.
     """
 
     _pods: dict[Term, set[mirror.Key]] = field(default_factory=dict)
@@ -36,7 +36,7 @@ class PodTerms(Mapping[Term, set[mirror.Key]]):
         return len(self._pods)
 
     def change(self, key: mirror.Key, before: set[Term], after: set[Term]) -> list[Term]:
-        """Take note of the terms of a pod; return those that no pod had before."""
+        """Update the terms that a pod declares, and return the terms that no pod declared before."""
         new = [term for term in after if term not in self._pods]
         for term in before ^ after:
             pod_sets.enter(self._pods, term, key, term in after)
@@ -58,7 +58,7 @@ class PodTerms(Mapping[Term, set[mirror.Key]]):
 
 
 def of(pod: pods.Pod) -> set[Term]:
-    """Return all terms of a pod: of affinity and spread, required and preferred."""
+    """Return all of a pod's affinity, anti-affinity and topology spread terms, both required and preferred."""
     paired = (*pod.wishes, *pod.prefers_apart, *pod.spreads_of_others)
     return {*pod.affinity, *pod.spread, *pod.soft_spreads, *(term for _, term in paired)}
 

@@ -1,4 +1,7 @@
-"""Reads a pod that asks nothing of Muster as a copy of its twin: the pods of a workload differ in little but name and node."""
+"""A fast path for decoding bound pods that need nothing from Muster.
+
+Replicas of a workload ("twins") differ in little but name and node, so their common fields are decoded once and cached.
+"""
 
 import functools
 import re
@@ -13,16 +16,16 @@ from scheduler.objects import pod_resources, pods
 Read = Callable[[dict[str, Any]], pods.Pod]
 
 TOKEN = re.compile(rb'kube-api-access-[a-z0-9]{5}(?=","(?:projected":\{|readOnly":true))')
-"""The random name of the volume that the API server adds to each pod, and of its mounts; no label is followed by that."""
+"""Matches the random name of the service account token volume and its mounts. The lookahead excludes label values."""
 
 SPEC_BYTES = 32 << 10
-"""Of the largest spec that is remembered."""
+"""The size of the largest pod spec that is cached."""
 
 OWN = ("name", "uid", "version", "annotations", "node", "created", "started")
-"""Fields of a `Pod` in which twins differ."""
+"""The `Pod` fields that differ between replicas."""
 
 SINGULAR = (b'"ephemeral":', b'"persistentVolumeClaim":', b'"hostname":', b'"matchFields":')
-"""Keys in the spec of a pod that has volumes of its own, or that a StatefulSet, an Indexed Job or a DaemonSet has made."""
+"""Spec keys that make a pod unique: it has its own volumes, or belongs to a StatefulSet, Indexed Job or DaemonSet."""
 
 _SHARED = tuple((each.name, each.default) for each in fields(pods.Pod) if each.name not in OWN)
 
@@ -53,7 +56,7 @@ class _Container(msgspec.Struct, rename="camel", omit_defaults=True, gc=False):
 
 
 class _Status(msgspec.Struct, rename="camel", omit_defaults=True, gc=False):
-    """What `pods.read` reads of a bound pod without claims that has not ended; the rest has times and addresses."""
+    """The status fields that `pods.read` uses for a bound, unfinished pod without claims. IPs and most times are omitted."""
 
     phase: str = ""
     start_time: str = ""
@@ -81,12 +84,14 @@ _decode = msgspec.json.Decoder(_Event).decode
 
 
 def read(line: bytes, skimmed: Mapping[str, Any], whole: Read) -> pods.Pod | None:
-    """Return what `whole` makes of the pod in a watch event; None for a pod that has no twins.
+    """Decode the pod in a raw watch event by reusing the cached fields of an identical replica.
+
+    The result equals that of the full decoder `whole`. Return None if the pod does not qualify for this fast path.
 
     Parameters
     ----------
     skimmed : pods.Skimmed
-        Of the same event.
+        The partially decoded pod from the same event.
     """
     node = (skimmed.get("spec") or {}).get("nodeName")
     if not (node and pods.can_wait(skimmed)):
@@ -99,7 +104,7 @@ def read(line: bytes, skimmed: Mapping[str, Any], whole: Read) -> pods.Pod | Non
     if metadata.deletion_timestamp or status.phase in pods.FINISHED or len(spec) > SPEC_BYTES:
         return None
     before, *after = TOKEN.sub(b"token", spec).split(b'"nodeName":"%s"' % node.encode())
-    if len(after) != 1:  # a selector has the same words
+    if len(after) != 1:  # a selector contains the same text
         return None
     spec = b'%s"nodeName":"any"%s' % (before, after[0])
     started, status.start_time = status.start_time, ""
@@ -120,7 +125,7 @@ def read(line: bytes, skimmed: Mapping[str, Any], whole: Read) -> pods.Pod | Non
 
 @functools.lru_cache(maxsize=pod_resources.KNOWN)
 def _shared(trimmed: bytes, spec: bytes, whole: Read) -> Mapping[str, Any] | None:
-    """Return the fields that twins share and that are not the default; None for a pod of a kind that has no twins."""
+    """Decode and cache the non-default `Pod` fields that replicas have in common. Return None if the spec is pod-specific."""
     if any(key in spec for key in SINGULAR):
         return None
     namespace, labels, owners, status = msgspec.json.decode(trimmed)

@@ -1,4 +1,4 @@
-"""Makes the machine of one node from its object and its slices."""
+"""Decodes a Node and its ResourceSlices into a `NodeDevices` value."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -13,7 +13,7 @@ from scheduler.objects import nodes, resource_slices, vendor_slices
 from scheduler.objects.node_devices import NodeDevices, on_node
 
 SHAPES = 1000
-"""Contents of slices that are kept decoded, beyond as many as there are nodes."""
+"""The cache of decoded slice contents may have this many more entries than there are nodes."""
 
 Contents = tuple[resource_slices.Content, ...]
 
@@ -22,15 +22,17 @@ _UNREADABLE = (AttributeError, KeyError, TypeError, ValueError)
 
 @dataclass(slots=True, eq=False)
 class Decoder:
-    """The machines of all nodes, as of their last `refresh`.
+    """Decodes and caches the devices of each node. An entry is current as of the node's last `refresh`.
 
     Attributes
     ----------
     problems : dict of node to str
-        Why a node has no machine.
+        The reason why a node could not be decoded.
     gaps : dict of node to str or None
-        Why the slices of a node can't be read, None where all are gone. Its machine is what it last published whole.
+        The reason why a node's slices are unreadable, or None if they were all deleted. The node keeps its last
+        complete set of devices.
     templates : dict of (driver, contents) to NodeTopology
+        Decoded topologies, shared by nodes with identical slices.
     """
 
     facts: node_facts.NodeFacts
@@ -38,16 +40,19 @@ class Decoder:
     problems: dict[str, str] = field(default_factory=dict)
     gaps: dict[str, str | None] = field(default_factory=dict)
     templates: dict[tuple[object, ...], NodeTopology] = field(default_factory=dict)
-    _nics: dict[str, vendor_slices.Entries] = field(default_factory=dict)  # of network drivers, by node
+    _nics: dict[str, vendor_slices.Entries] = field(default_factory=dict)  # network drivers' devices, by node
     _contents: dict[Contents, Contents] = field(default_factory=dict, init=False)  # equal nodes share one tuple
 
     def forget(self, name: str) -> None:
-        """Take note that a node has left: one that comes back under its name has none of its devices."""
+        """Forget the devices of a deleted node, so that a new node with the same name does not inherit them."""
         self.facts.last_whole.pop(name, None)
         self._nics.pop(name, None)
 
     def refresh(self, name: str) -> NodeDevices | None:
-        """Decode one node again. An equal topology stays the same object, which later steps compare first."""
+        """Decode a node again and return its devices, or None if it is deleted or unreadable.
+
+        An unchanged topology keeps its object identity, which later steps check first.
+        """
         before = self.machines.pop(name, None)
         self.problems.pop(name, None)
         self.gaps.pop(name, None)
@@ -69,10 +74,10 @@ class Decoder:
         return on_node(self._devices(node), node, self.facts.labels, nodes.opened(node, self.facts.tolerations))
 
     def _devices(self, node: nodes.Node) -> NodeDevices:
-        """Return the devices of a node's source.
+        """Return a node's devices from its GPU source, which is a DRA driver or a device plugin.
 
-        A pool with a gap (slices on their way, or wiped by the kubelet while the driver starts) says nothing of devices
-        that gangs run on: the node keeps those that it last published whole, and nothing new starts on it.
+        A pool may be incomplete while slices are being published, or after the kubelet wiped them during a driver
+        restart. Gangs may still run on its devices, so the node keeps its last complete set and becomes unschedulable.
         """
         facts, name = self.facts, node.name
         last = facts.last_whole.get(name)
@@ -103,7 +108,7 @@ class Decoder:
         return best
 
     def _pool(self, node: nodes.Node, driver: str, parts: list[resource_slices.ResourceSlice]) -> NodeDevices:
-        """Return what one driver published, as a machine of its shape; a shape seen before is not decoded again."""
+        """Decode the slices that one driver published for a node. Identical contents are decoded only once."""
         for part in parts:
             if part.pool != node.name:
                 raise ValueError(
@@ -116,7 +121,7 @@ class Decoder:
         template = self.templates.get((driver, *contents))
         if template is None:
             if len(self.templates) > len(self.machines) + SHAPES:
-                self.templates.clear()  # what nodes were once; those in use are decoded again as nodes change
+                self.templates.clear()  # drop stale entries; the others are decoded again as nodes change
                 self._contents.clear()
             resource_slices.check_groups(current)
             template = self.templates[driver, *contents] = gpu_sources.decode(driver, current)
@@ -127,7 +132,7 @@ class Decoder:
         return NodeDevices(template, driver, contents, identities, taints)
 
     def _with_nics(self, machine: NodeDevices) -> NodeDevices:
-        """Return a node with the NICs of network drivers; one that a claim has stays as it was last published whole."""
+        """Add the NICs of network DRA drivers to a node. An allocated NIC keeps its last completely published description."""
         name = machine.topology.name
         before = self._nics.pop(name, {})
         parts = [part for part in self.facts.slices_of(name) if part.driver in vendors.NICS]
@@ -151,7 +156,7 @@ class Decoder:
         return replace(machine, taints=(*machine.taints, *barring))
 
     def _note_renamed(self, name: str, last: NodeDevices, current: NodeDevices) -> None:
-        """Keep which GPUs the claims on a node have, as far as their names do not say so any more."""
+        """Record the original GPU UUID of each allocated device whose name now refers to a different GPU."""
         for claim, device in self.facts.allocated(name):
             if last.uuid_of(device) not in ("", current.uuid_of(device)):
                 self.facts.renamed.setdefault(name, {}).setdefault((claim, device), last.uuid_of(device))

@@ -1,7 +1,7 @@
-"""Which one source gives a node its GPUs: a device plugin, or one DRA driver.
+"""Chooses the single source of a node's GPUs: a device plugin or one DRA driver.
 
-Whoever has pods running on a node keeps it. Otherwise NVIDIA's and Muster's drivers, which have readers of their own, go
-before a device plugin, and that goes before the drivers of other vendors.
+A source stays in use while pods run on its devices. Otherwise NVIDIA's and Muster's drivers, which have dedicated slice
+readers, come first, then a device plugin, then other vendors' drivers.
 """
 
 import enum
@@ -16,13 +16,13 @@ from scheduler.objects import resource_slices, vendor_slices
 
 
 class Plugin(enum.Enum):
-    """Whether the device plugin is the source."""
+    """Whether a node's GPUs come from its device plugin."""
 
     NO = enum.auto()
     UNLESS_PUBLISHED = enum.auto()
-    """Unless the pools have GPUs, which is known once they are decoded."""
+    """Use the device plugin unless the decoded DRA pools turn out to contain GPUs."""
     YES = enum.auto()
-    """Muster has planned pods on its GPUs."""
+    """Use the device plugin, because Muster has placed pods on its GPUs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +32,9 @@ class Source:
     Attributes
     ----------
     pools : dict of driver to list of ResourceSlice
-        The slices with planned devices, in the order of the drivers. Of two pools, the one with more GPUs counts.
+        The slices with devices that Muster allocates, in driver order. The pool with the most GPUs is used.
     claimed : bool
-        Whether claims have GPUs of the node.
+        Whether any of the node's GPUs are allocated to claims.
     """
 
     pools: dict[str, list[resource_slices.ResourceSlice]]
@@ -43,7 +43,7 @@ class Source:
 
 
 def choose(facts: node_facts.NodeFacts, name: str) -> Source:
-    """Return the source of a node's GPUs."""
+    """Decide whether a node's GPUs come from a device plugin or from DRA, and from which drivers' slices."""
     node, last = facts.nodes.get(name), facts.last_whole.get(name)
     serving = last.driver if last is not None and (name, last.driver) in facts.in_use else ""
     claimed = bool(serving or claiming_drivers(facts, name))
@@ -55,7 +55,7 @@ def choose(facts: node_facts.NodeFacts, name: str) -> Source:
     if not taken and nvidia_reader.DRIVER not in pools:
         others = {driver: parts for driver, parts in every.items() if parts and driver not in pools}
         vendor = vendors.serving({driver: vendor_slices.count_whole(parts) for driver, parts in others.items()})
-        # Muster's driver stands by beside another one for GPUs, so its slices there are left over.
+        # Muster's driver goes idle next to another GPU driver, so its slices on such a node are stale.
         if vendor and (not pools or other_owners.is_other_gpu_driver(vendor)):
             pools = {vendor: list(map(vendor_slices.whole, others[vendor]))}
 
@@ -71,22 +71,22 @@ def choose(facts: node_facts.NodeFacts, name: str) -> Source:
 
 
 def has_reader(driver: str) -> bool:
-    """Return whether a driver has a reader of its own. Of other vendors' drivers only whole devices are planned."""
+    """Return whether Muster has a dedicated slice reader for a driver. For other drivers it allocates only whole devices."""
     return driver in vendors.WITH_OWN_READER
 
 
 def claiming_drivers(facts: node_facts.NodeFacts, name: str) -> list[str]:
-    """Return the drivers with a reader whose GPUs on a node claims have."""
+    """Return the drivers with a dedicated slice reader that have allocated GPUs on the node."""
     return [driver for driver in vendors.WITH_OWN_READER if (name, driver) in facts.in_use]
 
 
 def is_gpu(row: claims.Allocation) -> bool:
-    """Return whether an allocated device of a planned driver is a GPU or a part of one."""
+    """Return whether an allocated device of a supported driver is a GPU or a GPU partition."""
     return not has_reader(row.driver) or row.device.startswith("gpu-")
 
 
 def decode(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> nodes.NodeTopology:
-    """Return the machine that the slices of a pool describe."""
+    """Decode the ResourceSlices of one pool into the node's hardware topology."""
     items = resource_slices.pool_slices(parts)
     if has_reader(driver):
         return node_slices.decode(items)

@@ -1,4 +1,4 @@
-"""Keeps the devices that a node publishes no more in their positions, as long as pods may run on them."""
+"""Keeps devices that a node no longer publishes at their original indexes while pods may still run on them."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -10,9 +10,10 @@ from scheduler.objects.node_devices import NodeDevices
 
 
 def with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) -> NodeDevices:
-    """Return a node with the devices that it has lost, marked; one that has others than before is what it is now.
+    """Return `current` with the devices that disappeared since `last` added back and tainted as unpublished.
 
-    A lost device that is `in_use` stays in any case: its pod would else be counted on the GPU that moves up to its place.
+    If the node's hardware changed in other ways too, only the lost devices in `in_use` are added. Their pods would
+    otherwise be charged to the GPU that takes over the index.
     """
     had, has = _names(last), _names(current)
     lost = had - has
@@ -31,34 +32,35 @@ def with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) ->
     )
     try:
         topology = replace(last.topology, gpus=gpus, nics=nics)
-    except ValueError:  # they can't be GPUs of one node
+    except ValueError:  # the old and new GPUs do not form a valid node
         return _with_stand_ins(last, current, used)
     return _marked(last, replace(current, topology=topology), lost)
 
 
 def _with_stand_ins(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
-    """Return a node as it is published, with some lost GPUs and NICs after its own; these have no links."""
+    """Append tainted placeholders for the `lost` GPUs and NICs to a node's published devices. They have no links."""
     if not lost:
         return current
     own = current.topology
     gpus, nics, models = list(own.gpus), list(own.nics), {gpu.model.name: gpu.model for gpu in own.gpus}
     for gpu in sorted((gpu for gpu in last.topology.gpus if gpu.name in lost), key=lambda gpu: gpu.name):
-        like = models.get(gpu.model.name, gpu.model)  # a node has one model of a name, but for the tables of MIG
+        like = models.get(gpu.model.name, gpu.model)  # same-named models of a node may differ only in MIG tables
         model = replace(like, mig=gpu.model.mig, compute_slices=gpu.model.compute_slices)
         gpus.append(replace(gpu, index=len(gpus), device_name=gpu.name, model=model, numa=-1))
     for nic in sorted((nic for nic in last.topology.nics if nic.device_name in lost), key=lambda nic: nic.device_name):
         nics.append(replace(nic, index=len(nics), kept_name=nic.device_name, numa=-1))
     try:
         topology = replace(own, gpus=tuple(gpus), nics=tuple(nics))
-    except ValueError:  # more than a node can have
+    except ValueError:  # too many devices for one node
         return current
     marked = _marked(last, replace(current, topology=topology), lost)
-    # Nodes with equal contents share their positions, so these must differ from those of a node with the devices in place.
+    # Nodes with equal `contents` share device indexes, so this must differ from a node whose devices kept their
+    # indexes.
     return replace(marked, contents=(marked.contents[-1], *current.contents), stand_ins=True)
 
 
 def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
-    """Return a node with what was last published of some lost devices, and a taint on them."""
+    """Copy the slice entries of the `lost` devices from `last` into `current`, and taint them as unpublished."""
     gone = [entry for content in last.contents for entry in content.entries() if whole_name(entry["name"]) in lost]
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
@@ -68,12 +70,12 @@ def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevi
 
 
 def _kinds(machine: NodeDevices) -> set[tuple[object, ...]]:
-    """Return what each GPU of a node is, where, and how it is divided; none of that changes when another one is lost."""
+    """Return each GPU's name, model, PCI address and sharing modes. Losing another GPU changes none of these."""
     return {(gpu.name, gpu.model, gpu.pci_bus_id, gpu.mig_enabled, gpu.shareable) for gpu in machine.topology.gpus}
 
 
 def _names(machine: NodeDevices) -> set[str]:
-    """Return the names of the whole devices of a node."""
+    """Return the names of a node's GPUs, NICs and other accelerators, without partitions."""
     own = machine.topology
     others = {nic.device_name for nic in own.nics} | {device.device_name for device in own.accelerators}
     return others | {gpu.name for gpu in own.gpus}

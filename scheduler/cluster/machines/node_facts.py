@@ -1,4 +1,4 @@
-"""What is known of the nodes. The fleet keeps it up to date, and the other modules of this folder read it."""
+"""The cached state of nodes. `Fleet` updates it, and the other modules in this package read it."""
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
@@ -12,22 +12,22 @@ from scheduler.objects.nodes import Node
 
 @dataclass(slots=True, eq=False)
 class NodeFacts:
-    """Objects of the API and the use of devices.
+    """The node-related API objects and device usage from which nodes are decoded.
 
     Attributes
     ----------
     drivers : tuple of str
-        Whose devices are planned.
+        The DRA drivers whose devices Muster allocates.
     allocated, renamed, in_use, passed, plugins
-        Those of `fleet.Fleet`.
+        Shared with `fleet.Fleet`, which documents them.
     slices : dict of node to dict of name to ResourceSlice
-        Those of no single node are under "".
+        Slices that are not local to one node have the key "".
     classes : dict of device class to its selectors
-    attachable : dict of node to tuple of (storage driver, volumes)
+    attachable : dict of node to tuple of (CSI driver, volume limit)
     last_whole : dict of node to NodeDevices
-        What its driver last published without a gap.
+        The last complete set of devices that each node's driver published.
     labels, tolerations
-        The labels that machines keep, and the tolerations by which they tell taints apart.
+        The label keys that decoded nodes retain, and the pod tolerations against which node taints are classified.
     """
 
     drivers: tuple[str, ...]
@@ -46,5 +46,4 @@ class NodeFacts:
     tolerations: set[node_admission.Toleration] = field(default_factory=set)
 
     def slices_of(self, node: str) -> Collection[resource_slices.ResourceSlice]:
-        """Return the slices of all drivers for a node."""
         return self.slices.get(node, {}).values()

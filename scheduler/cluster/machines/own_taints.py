@@ -1,25 +1,25 @@
-"""The taints by which Muster itself keeps devices from pods."""
+"""Internal device taints that Muster uses to exclude devices from scheduling."""
 
 from scheduler.cluster import ownership_rules
 from scheduler.model import names, node_admission
 from scheduler.objects import resource_slices
 
 UNPUBLISHED = resource_slices.DeviceTaint("muster.dev/unpublished", "", "NoSchedule")
-"""On GPUs that their driver published once and does not any more: pods that have them run on, and no other pod gets them."""
+"""Taints GPUs that their driver no longer publishes. Running pods continue, and no new pod gets them."""
 
 PLUGGED = resource_slices.DeviceTaint("muster.dev/device-plugin", "", "NoSchedule")
-"""On GPUs that a device plugin gives out too: which of them it has given out, or will, is known to the kubelet alone."""
+"""Taints GPUs that a device plugin also allocates. Only the kubelet knows which of them are in use."""
 
 RENAMED = resource_slices.DeviceTaint("muster.dev/renamed", "", "NoSchedule")
-"""On GPUs that a claim has by the name that they had before: its pod goes on using the same hardware."""
+"""Taints GPUs that are allocated under a former device name. The claim's pod still uses the same hardware."""
 
 CONTESTED = resource_slices.DeviceTaint("muster.dev/other-driver", "", "NoSchedule")
-"""On GPUs that another driver serves too: the names of two drivers need not mean the same GPUs."""
+"""Taints GPUs that a second driver also serves. The two drivers' device names may refer to different GPUs."""
 
 OF_OTHER_OWNER = {ownership_rules.OtherOwner.DEVICE_PLUGIN: PLUGGED, ownership_rules.OtherOwner.DRIVER: CONTESTED}
 
 PASSED = resource_slices.DeviceTaint("muster.dev/passthrough", "", "NoSchedule")
-"""On GPUs that a claim has for a virtual machine: their driver withdraws them only when it has prepared that claim."""
+"""Taints GPUs allocated for VM passthrough. Their driver withdraws them only after it has prepared the claim."""
 
 
 OWN = {
@@ -29,14 +29,14 @@ OWN = {
     CONTESTED: "another driver serves their node too",
     PLUGGED: "a device plugin allocates them too",
 }
-"""The taints that Muster adds itself, which no pod can tolerate, with what users read of each."""
+"""The user-facing description of each internal taint. No pod can tolerate these taints."""
 
 
 def in_words(taint: resource_slices.DeviceTaint) -> str:
-    """Say why a taint keeps a GPU from pods."""
+    """Return the user-facing reason why a GPU with this taint is unavailable."""
     return OWN.get(taint) or f"has taint {node_admission.spelled((taint.key, taint.value, taint.effect))}"
 
 
 def bars(taint: resource_slices.DeviceTaint) -> bool:
-    """Return whether a taint is a fault of the device rather than our mark of ownership."""
+    """Return whether a taint makes a device unavailable. Muster's ownership taint does so only with `NoExecute`."""
     return taint.effect == "NoExecute" or taint.key != names.OWNED

@@ -1,4 +1,4 @@
-"""Which devices of a node a taint keeps from pods: one of its driver, of a DeviceTaintRule, or of Muster itself."""
+"""Finds a node's tainted devices. Taints come from the driver, from DeviceTaintRules or from Muster itself."""
 
 from collections.abc import Callable, Iterator
 
@@ -20,7 +20,7 @@ log = structlog.get_logger()
 
 
 def of_node(facts: node_facts.NodeFacts, machine: NodeDevices, catalog: Catalog) -> Iterator[Tainted]:
-    """Yield devices, each with a taint on it."""
+    """Yield (device name, taint) for every taint that makes a device of the node unavailable."""
     name = machine.topology.name
     yield from machine.taints
     yield from ((device, own_taints.RENAMED) for device in _held_by_former_names(facts, machine))
@@ -40,7 +40,7 @@ def of_node(facts: node_facts.NodeFacts, machine: NodeDevices, catalog: Catalog)
 
 
 def _other_owners(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[ownership_rules.OtherOwner]:
-    """Return who else gives out the GPUs that a driver publishes on a node."""
+    """Return the competitors (a device plugin, another driver) that also allocate the node's DRA GPUs."""
     if not machine.driver:
         return []
     name = machine.topology.name
@@ -49,17 +49,20 @@ def _other_owners(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[own
 
 
 def _held_by_former_names(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[str]:
-    """Return the devices of the GPUs that claims have by another name; claims that are free are forgotten."""
+    """Return the current names of devices whose GPUs are allocated under a former name.
+
+    This also removes obsolete entries from `facts.renamed`.
+    """
     name = machine.topology.name
     if name not in facts.renamed:
         return []
     allocated = set(facts.allocated(name))
     held = {key: uuid for key, uuid in facts.renamed.pop(name).items() if key in allocated}
-    if machine.driver:  # else the names are still to come
+    if machine.driver:  # otherwise the names are not published yet
         held = {key: uuid for key, uuid in held.items() if machine.uuid_of(key[1]) != uuid}
     if held:
         facts.renamed[name] = held
-    # A partition that is gone from a GPU which keeps its name holds only its own slices.
+    # If a partition disappeared but its GPU has the same name, only the partition's memory slices are occupied.
     partitioned = {(gpu.name, gpu.uuid) for gpu in machine.topology.gpus if gpu.mig_enabled}
     moved = {
         uuid
@@ -70,7 +73,7 @@ def _held_by_former_names(facts: node_facts.NodeFacts, machine: NodeDevices) -> 
 
 
 def _passed_through(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[str]:
-    """Return the GPUs of a node that claims have for virtual machines."""
+    """Return the names of a node's GPUs that are allocated for passthrough to virtual machines."""
     name = machine.topology.name
     if name not in facts.passed:
         return []
@@ -87,7 +90,7 @@ def _passed_through(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[s
 def _selects(
     facts: node_facts.NodeFacts, rule: taint_rules.Rule, machine: NodeDevices, device: str, catalog: Catalog
 ) -> bool:
-    """Return whether the class and the selectors of a rule are for a device; what can't be evaluated selects nothing."""
+    """Return whether a taint rule's DeviceClass and CEL selectors match a device. An evaluation error means no match."""
     if not (rule.device_class or rule.selectors):
         return True
     if rule.device_class and rule.device_class not in facts.classes:

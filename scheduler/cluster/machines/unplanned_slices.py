@@ -1,4 +1,4 @@
-"""The slices, or parts of them, from which kube-scheduler allocates."""
+"""Tracks the ResourceSlice devices that kube-scheduler, rather than Muster, allocates."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -9,23 +9,26 @@ from scheduler.model import claims
 from scheduler.objects import resource_slices, taint_rules, vendor_slices
 
 _Part = tuple[resource_slices.ResourceSlice, resource_slices.ResourceSlice]
-"""A slice as it is published, and without the devices that Muster plans."""
+"""A published slice, paired with a copy that omits the devices that Muster allocates."""
 
 
 @dataclass(slots=True, eq=False)
 class UnplannedSlices:
-    """Reads the slices of a node again only after `outdate`."""
+    """A per-node cache of the ResourceSlices whose devices Muster does not allocate. `outdate` invalidates a node."""
 
     facts: node_facts.NodeFacts
     _outdated: set[str] = field(default_factory=set)
     _left: dict[str, list[_Part]] = field(default_factory=dict)
 
     def outdate(self, node: str) -> None:
-        """Take note that a node may have other slices, or another source of GPUs."""
+        """Invalidate a node's entry, because its slices or its GPU source may have changed."""
         self._outdated.add(node)
 
     def current(self) -> Iterator[resource_slices.ResourceSlice]:
-        """Yield those of complete pools, by node, with the taints that rules put on them."""
+        """Yield the slices that kube-scheduler allocates from, in node order, with DeviceTaintRules applied.
+
+        Incomplete pools are skipped.
+        """
         for node in self._outdated:
             self._left.pop(node, None)
             if left := self._read(node):
@@ -44,7 +47,7 @@ class UnplannedSlices:
         return (rule for rule in every if rule.driver in ("", part.driver) and rule.pool in ("", part.pool))
 
     def _read(self, node: str) -> list[_Part]:
-        """Return the slices of the newest generation of each pool that have devices which Muster does not plan."""
+        """Return the node's newest-generation slices that contain devices which Muster does not allocate."""
         pools: dict[tuple[str, str], list[resource_slices.ResourceSlice]] = {}
         for part in self.facts.slices_of(node):
             if part.driver != claims.DRIVER or part.driver not in self.facts.drivers:
@@ -54,7 +57,7 @@ class UnplannedSlices:
         return [(part, left) for part in current if (left := self._unplanned(part))]
 
     def _unplanned(self, part: resource_slices.ResourceSlice) -> resource_slices.ResourceSlice | None:
-        """Return a slice without the devices that Muster plans, None if it has no others."""
+        """Return the slice without the devices that Muster allocates, or None if no device remains."""
         if part.driver not in self.facts.drivers:
             return part
         if gpu_sources.has_reader(part.driver):
@@ -63,7 +66,7 @@ class UnplannedSlices:
 
 
 def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rule]) -> resource_slices.ResourceSlice:
-    """Return a slice with the taints that some rules put on its devices."""
+    """Return the slice with the taints of all matching DeviceTaintRules added to its devices."""
     if not rules:
         return part
     devices = [entry["name"] for entry in part.content.entries()]
