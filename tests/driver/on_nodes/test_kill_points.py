@@ -1,6 +1,6 @@
-"""The driver killed at each checkpoint write of a MIG device's life under the real kubelet, which brings it to its end.
+"""The driver is killed at the first and the last checkpoint write for a MIG device, and the real kubelet retries.
 
-`test_live_kill` tries all points, under a small kubelet.
+`test_kill.py` tries all points, under a small kubelet.
 """
 
 from __future__ import annotations
@@ -71,8 +71,7 @@ def gone(driver: live.Driver) -> bool:
     return not live.instances(driver) and not driver.prepared() and not list(driver.node.cdi.glob(f"{live.DRIVER}-*"))
 
 
-@pytest.mark.parametrize("turn", range(1, WRITES + 1))
-@pytest.mark.parametrize("point", ["checkpoint-temporary-written", "checkpoint-written"])
+@pytest.mark.parametrize(("point", "turn"), [("checkpoint-temporary-written", 1), ("checkpoint-written", WRITES)])
 def test_killed_at_a_write_the_kubelet_brings_create_and_destroy_to_their_end(
     driver: live.Driver,
     real_nodes: clusters.Cluster,

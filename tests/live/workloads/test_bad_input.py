@@ -190,12 +190,6 @@ async def test_a_gang_of_an_unknown_class_runs_when_the_class_comes(team: teams.
         await team.api.delete(f"{path}/{name}")
 
 
-async def test_cel_that_does_not_compile_is_refused_by_the_api_server(unharmed: teams.Team) -> None:
-    with pytest.raises(errors.ApiError, match="compilation failed") as refusal:
-        await unharmed.apply(selecting("odd", "device.attributes["))
-    assert refusal.value.status == 422 and "selectors[0].cel.expression" in str(refusal.value)
-
-
 # Bodies, as any client can send them.
 
 

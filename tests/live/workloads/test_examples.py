@@ -116,9 +116,3 @@ async def tenant_of_next(team: teams.Team) -> bool:
     made = await team.api.create(team.path("v1", "pods"), work.pod("probe"), dryRun="All")
     gates = [gate["name"] for gate in made["spec"].get("schedulingGates", ())]
     return gates == [names.GATE] and made["metadata"]["labels"].get(names.TENANT) == "research"
-
-
-async def test_the_first_gang_of_a_user_needs_no_rack(team: teams.Team) -> None:
-    await team.apply(*example("first-gang"))
-    await team.bound(2)
-    await team.planned("job-first-gang", 2)

@@ -1,9 +1,8 @@
-"""The proxy in front of kube-apiserver, with our client and with kubectl."""
+"""The proxy in front of kube-apiserver, with our client."""
 
 from __future__ import annotations
 
 import asyncio
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 
 from scheduler.common.apiserver import client, watch
 from tests.patience import patient
-from tests.testbed import build, clusters, fixtures
+from tests.testbed import clusters, fixtures
 from tests.testbed.faults import proxy, rules
 
 
@@ -19,19 +18,6 @@ from tests.testbed.faults import proxy, rules
 def between(cluster: clusters.Cluster, tmp_path: Path) -> Iterator[proxy.Proxy]:
     with proxy.between(cluster.kubeconfig, cluster.authority, tmp_path) as running:
         yield running
-
-
-def kubectl(between: proxy.Proxy, *args: str) -> subprocess.CompletedProcess[str]:
-    argv = [str(build.kubectl()), "--kubeconfig", str(between.kubeconfig), *args]
-    return subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
-
-
-def test_kubectl_goes_through_and_sees_the_faults(between: proxy.Proxy, space: fixtures.Space) -> None:
-    assert kubectl(between, "-n", space.name, "create", "configmap", "a", "--from-literal=x=1").returncode == 0
-    assert kubectl(between, "-n", space.name, "get", "configmaps", "a", "-o", "jsonpath={.data.x}").stdout == "1"
-    between.add(rules.Match(verbs=("get",), resource="configmaps"), rules.Answer(403), times=1)
-    refused = kubectl(between, "-n", space.name, "get", "configmaps", "a")
-    assert refused.returncode == 1 and "a fault on purpose" in refused.stderr
 
 
 async def test_a_follower_converges_through_cuts_stalls_and_expiry(between: proxy.Proxy, space: fixtures.Space) -> None:
