@@ -20,24 +20,26 @@ import pytest
 from scheduler.common import heap
 from tests.failures import pytest_configure  # noqa: F401  a hook
 from tests.support.virtual_time import virtual_time  # noqa: F401  a fixture
-from tests.testbed.assumptions.control_planes import assumed  # noqa: F401  a fixture
 from tests.testbed.fixtures import (  # noqa: F401  fixtures and hooks of the testbed
     api,
+    assumed,
     cluster,
     cluster_session,
-    fleet_500,
-    fleet_500_session,
+    control_plane,
+    controlled,
+    here,
     kubernetes_version,
     pytest_runtest_makereport,
     pytest_runtest_teardown,
     real_nodes,
     real_session,
+    simulated,
     space,
 )
 
 pytest_plugins = ["tests.stages"]
 
-gc.set_threshold(20_000)  # early, so that it also holds while thousands of tests are collected
+gc.set_threshold(100_000)  # early, so that it also holds while thousands of tests are collected
 sys.dont_write_bytecode = False  # this process keeps its own too
 if sys.version_info < (3, 13):
     # To learn that a handler is no signal's number, it writes out the value of the asynchronous fixture: seconds for a scheduler.

@@ -16,20 +16,14 @@ from tests.testbed import clusters, fixtures
 
 NVIDIA = "gpu.nvidia.com"
 CLAIMS = paths.of(paths.RESOURCE, "resourceclaims", "default")
-pytestmark = pytest.mark.testbed
-
-
-@pytest.fixture(scope="module")
-def cluster() -> Iterator[clusters.Cluster]:
-    fixtures.require(False)
-    with clusters.Cluster(clusters.Options()).start() as started:
-        yield started
+pytestmark = fixtures.NEWEST_ONLY
 
 
 @pytest.fixture
-def home(cluster: clusters.Cluster) -> Iterator[clusters.Cluster]:
-    yield cluster
-    helm(cluster, "uninstall", "muster", "--no-hooks", "--wait")
+def home(control_plane: clusters.Cluster) -> Iterator[clusters.Cluster]:
+    yield control_plane
+    helm(control_plane, "uninstall", "muster", "--no-hooks", "--wait")
+    control_plane.kubectl("delete", "resourceclaims", "--all", "--wait=false")
 
 
 def owned_after(home, *values):

@@ -28,15 +28,14 @@ from tests.testbed import clusters, fixtures
 from tests.testbed.machine import process
 
 NAME = "muster-scheduler"
-pytestmark = pytest.mark.testbed
+pytestmark = fixtures.NEWEST_ONLY
 
 
 @pytest.fixture(scope="module")
-def home(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    """A cluster of its own: Helm refuses to take over what other tests have applied."""
-    fixtures.require(False)
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as started:
-        yield started
+def home(control_plane: clusters.Cluster) -> Iterator[clusters.Cluster]:
+    yield control_plane
+    helm(control_plane, "uninstall", "muster", "--ignore-not-found", "--no-hooks", "--wait")
+    control_plane.kubectl("delete", "pod", "waits", "--ignore-not-found")
 
 
 def account(home: clusters.Cluster, name: str) -> client.Client:
@@ -118,6 +117,7 @@ def kueue(plural: str) -> dict[str, Any]:
     }
 
 
+@pytest.mark.regression
 def test_releases_go_on_when_kueue_comes_and_goes(home: clusters.Cluster) -> None:
     """Helm upgrades no release that has a kind which the server does not know."""
     chart = str(manifests.CHART)
@@ -161,6 +161,7 @@ def said(value: Any) -> Any:
     return [said(part) for part in value] if isinstance(value, list) else value
 
 
+@pytest.mark.regression
 def test_an_upgrade_from_the_first_release_leaves_nothing_of_it(home: clusters.Cluster) -> None:
     """Server-side apply keeps fields that others have written, unless the chart names them."""
     home.kubectl("delete", "--ignore-not-found", "crd", *chart_defaults.DEFINITIONS)

@@ -14,10 +14,14 @@ from tests.claims import cel_cases
 from tests.patience import patient
 from tests.support import real_fleets
 from tests.testbed import bodies, clusters, fixtures
+from tests.testbed.fleet import create, presets
 
 RESOURCE = real_fleets.RESOURCE
 OURS = "device.attributes['gpu.muster.dev']"
 WAIT_S = patient(40.0)
+FLEET = presets.Fleet(
+    "cel", tuple((presets.Rack(kind, 6),) for kind in ("hgx-h100", "dgx-a100", "l40s-8", presets.NVL72))
+)
 
 SELECTORS = {
     "model": f"{OURS}.productName == 'A100-SXM4-80GB'",
@@ -44,9 +48,11 @@ PARTLY = {"fails": f"{OURS}.nothing == 1 || {OURS}.architecture == 'Ampere'"}
 """On some devices they fail: kube-scheduler gives the pod up, since it asks for those too; a plan keeps to the others."""
 
 
-async def test_kube_scheduler_allocates_devices_that_suit(fleet_500: clusters.Cluster, space: fixtures.Space) -> None:
-    async with await client.Client.connect(fleet_500.kubeconfig) as api:
-        live = await real_fleets.seen(api, "f500")
+@fixtures.NEWEST_ONLY
+async def test_kube_scheduler_allocates_devices_that_suit(simulated: clusters.Cluster, space: fixtures.Space) -> None:
+    async with await client.Client.connect(simulated.kubeconfig) as api:
+        await create.create(api, FLEET, simulated.kubernetes.minor)
+        live = await real_fleets.seen(api, FLEET.name)
         live.refresh()
         known = await real_fleets.made_class(api, f"gpu-{space.name}")
         (gpu_class,) = known

@@ -53,6 +53,7 @@ async def test_the_page_asks_for_a_token_and_shows_nothing_without(page: browser
             page.problems.clear()  # the refusals, which the browser logs
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize(
     ("answer", "text"),
     [

@@ -3,6 +3,8 @@
 import asyncio
 import colorsys
 
+import pytest
+
 from scheduler.common.apiserver import client
 from scheduler.explain import history
 from scheduler.gang import events
@@ -19,6 +21,7 @@ async def gang(home: live.Cluster, name: str, size: int, **settings: str) -> Non
     await home.create(*(live.pod(f"{name}-{i}", name, size, **settings) for i in range(size)))
 
 
+@pytest.mark.proof
 async def test_one_click_leads_from_a_gang_that_waits_to_its_reason_and_to_what_blocks_it(
     home: live.Cluster, page: browser.Page
 ) -> None:
@@ -139,6 +142,7 @@ async def test_what_users_write_is_shown_as_text(home: live.Cluster, page: brows
     assert await page.run("document.title + document.querySelectorAll('img').length") == "Muster0"
 
 
+@pytest.mark.regression
 async def test_a_device_leads_to_its_gang_and_the_keyboard_to_each_node(home: live.Cluster, page: browser.Page) -> None:
     await gang(home, "train", 8)
     await home.bound(*(f"train-{i}" for i in range(8)))
@@ -166,6 +170,7 @@ async def test_a_device_leads_to_its_gang_and_the_keyboard_to_each_node(home: li
     await pictures.take(page, "node")
 
 
+@pytest.mark.regression
 async def test_the_page_needs_neither_a_right_clock_nor_a_place_to_keep_things(page: browser.Page) -> None:
     await page.call(
         "Page.addScriptToEvaluateOnNewDocument",
@@ -203,6 +208,7 @@ async def test_high_contrast_keeps_the_colours_of_the_map(page: browser.Page) ->
         await page.call("Page.navigate", url="about:blank")
 
 
+@pytest.mark.regression
 async def test_a_screen_reader_hears_each_answer_and_nothing_twice(home: live.Cluster, page: browser.Page) -> None:
     await page.run("""window.said = [];
         for (const each of document.querySelectorAll("[role=status], [role=alert], output"))
@@ -256,6 +262,7 @@ async def test_dark_systems_and_narrow_screens_are_served(home: live.Cluster, pa
     await pictures.take(page, "narrow")
 
 
+@pytest.mark.regression
 async def test_a_gang_far_back_in_a_long_queue_is_found_and_counted(home: live.Cluster, page: browser.Page) -> None:
     # The page lists the first 200; with one, three gangs are a long queue.
     await page.run("""(() => { const ask = window.fetch; window.fetch = (url, ...more) => {

@@ -10,6 +10,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 
 
+@pytest.mark.proof
 @pytest.mark.testbed
 def test_one_decision_id_is_in_the_log_the_plan_and_the_devices() -> None:
     done = subprocess.run(

@@ -50,6 +50,7 @@ def way(chain: chains.Chain, decision: str, *hooks: str) -> dict[str, Any]:
     raise AssertionError(f"{decision} is not on record whole: {records}")
 
 
+@pytest.mark.proof
 def test_one_id_leads_from_the_client_to_the_gpu(chain: chains.Chain) -> None:
     answer = chain.ask(token=chain.token(), body=BODY)
     decision = answer.headers["x-muster-decision"]
@@ -65,6 +66,7 @@ def test_one_id_leads_from_the_client_to_the_gpu(chain: chains.Chain) -> None:
     assert line["upstream"] == served["endpoint"]
 
 
+@pytest.mark.proof
 def test_a_client_can_neither_steer_nor_pretend(chain: chains.Chain) -> None:
     forged = {
         "x_muster_tenant": "sales",

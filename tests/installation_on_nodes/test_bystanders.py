@@ -163,15 +163,27 @@ def home(story: Story) -> Iterator[clusters.Cluster]:
     assert not harm, "\n".join(harm[:5])
 
 
+@pytest.fixture(scope="module")
+def installed(story: Story) -> Iterator[None]:
+    """Install Muster and start the first gang, with the commands of the installation guide."""
+    home = story.site.home
+    for command in story.site.installing:
+        manuals.run(command, home)
+    gangs.until("the first gang runs", lambda: gangs.running(home, "first-gang"))
+    yield
+    if not helm(home, "list", "--short").strip():  # the kubelet needs the driver to release the first gang's GPUs
+        values = f"image.registry={story.site.registry},scheduler.replicas=1"
+        helm(home, "install", "muster", CHART, "--set", values, "--wait", *TIMEOUT)
+
+
 def test_doctor_names_the_other_owners_before_the_installation(home: clusters.Cluster) -> None:
     said = installations.kubectl_muster(home, "doctor")
     assert PLUGIN_NODE in said and NVIDIA in said, said
 
 
+@pytest.mark.proof
+@pytest.mark.usefixtures("installed")
 def test_the_readme_installs_muster_on_the_free_node_alone(story: Story, home: clusters.Cluster) -> None:
-    for command in story.site.installing:
-        manuals.run(command, home)
-    gangs.until("the first gang runs", lambda: gangs.running(home, "first-gang"))
     assert {pod["spec"]["nodeName"] for pod in gangs.pods(home).values()} == {FREE_NODE}
     said = gangs.until("the driver says that it stands by", lambda: story.events("StandingBy"))
     assert bystanders.MIG in said[-1]
@@ -209,12 +221,15 @@ def test_pods_start_during_an_upgrade(story: Story, home: clusters.Cluster) -> N
     assert gangs.lives(home) == before
 
 
+@pytest.mark.proof
+@pytest.mark.usefixtures("installed")
 def test_uninstalling_gives_a_waiting_gang_no_gpu_of_the_plugin(story: Story, home: clusters.Cluster) -> None:
     """The first gang has two GPUs of the free node, so only the plugin's node has eight that no claim holds."""
 
     def waiting() -> list[JsonDict]:
         return [pod for name, pod in gangs.pods(home).items() if name.startswith("waiting-")]
 
+    before = gangs.lives(home)
     gangs.start(home, live.template("eight", 8), gangs.job("waiting", "eight"))
     gangs.until("Muster knows the gang", lambda: "job-waiting" in home.kubectl("get", "gangplacements", "-A"))
     helm(home, "uninstall", "muster", "--wait", *TIMEOUT)
@@ -223,6 +238,7 @@ def test_uninstalling_gives_a_waiting_gang_no_gpu_of_the_plugin(story: Story, ho
     story.others.churn()
     assert list(map(bystanders.state, waiting())) == ["Unschedulable"] * gangs.PODS
     assert not [claim for claim in story.seen.allocations().claims if claim.startswith(f"{gangs.TEAM}/waiting-")]
+    assert gangs.running(home, "first-gang") and gangs.lives(home) == before
     home.kubectl("-n", gangs.TEAM, "delete", "job", "waiting", "--cascade=foreground")
 
 

@@ -55,6 +55,7 @@ def installed(site: Site) -> Iterator[clusters.Cluster]:
     helm(site.home, "uninstall", "muster", "--ignore-not-found", "--no-hooks")
 
 
+@pytest.mark.proof
 def test_the_first_gang_has_its_gpus(installed: clusters.Cluster) -> None:
     assert sorted(map(len, gangs.devices(installed).values())) == [1, 1]
     seen = [
@@ -79,6 +80,7 @@ def test_the_images_have_the_standard_labels(site: Site, program: str) -> None:
     assert re.fullmatch(r"[0-9a-f]{40}(-dirty)?", labels["revision"]) and labels["created"].endswith("Z")
 
 
+@pytest.mark.proof
 def test_every_connection_is_there(installed: clusters.Cluster) -> None:
     said = helm(installed, "test", "muster", "--logs", "--timeout", f"{patient(200):.0f}s")
     assert "FAIL" not in said and "ok    gate" in said, said
@@ -158,8 +160,10 @@ def test_the_example_of_a_jobset_runs(installed: clusters.Cluster) -> None:
     gangs.until("it runs", lambda: gangs.phases(installed, "finetune") == ["Running"] * 3)
 
 
+@pytest.mark.proof
 def test_only_what_the_manual_names_is_left(installed: clusters.Cluster) -> None:
-    installed.kubectl("-n", gangs.TEAM, "delete", "jobsets,jobs", "--all", "--wait=false")
+    kinds = "jobsets,jobs" if "jobset" in installed.parts.parts else "jobs"
+    installed.kubectl("-n", gangs.TEAM, "delete", kinds, "--all", "--wait=false")
     gangs.until("the devices are free", lambda: not gangs.pods(installed))
     helm(installed, "uninstall", "muster", "--wait", "--timeout", f"{patient(200):.0f}s")
     for command in re.findall(

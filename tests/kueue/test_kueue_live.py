@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -22,11 +22,11 @@ from scheduler.model import names
 from scheduler.objects.kueue import Workload
 from scheduler.writer import fenced_client
 from tests.patience import patient
-from tests.testbed import clusters, fixtures
+from tests.testbed import clusters
 from tests.testbed.assumptions import world
 from tests.testbed.controllers import kueue, manifests
 
-pytestmark = [pytest.mark.slow, pytest.mark.testbed, pytest.mark.timeout(1800), pytest.mark.xdist_group("kueue")]
+pytestmark = pytest.mark.timeout(1800)
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy" / "scheduler"
 ACCOUNT = "system:serviceaccount:muster-system:muster-scheduler"  # with the rights of deploy/ and no others
@@ -122,13 +122,10 @@ class Queue:
 
 
 @pytest.fixture(scope="module")
-def kueued(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    fixtures.require(real_nodes=False)
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
-        kueue.start(home, frameworks=["batch/job"])
-        for file in ("namespace.yaml", "rbac.yaml", "kueue.yaml"):
-            home.kubectl("create", "-f", str(DEPLOY / file))
-        yield home
+def kueued(controlled: clusters.Cluster) -> clusters.Cluster:
+    for file in ("namespace.yaml", "rbac.yaml", "kueue.yaml"):
+        controlled.kubectl("apply", "--server-side", "-f", str(DEPLOY / file))
+    return controlled
 
 
 @pytest.fixture

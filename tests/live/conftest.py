@@ -64,6 +64,12 @@ async def team(site: sites.Site, api: client.Client) -> AsyncIterator[teams.Team
         yield opened
 
 
+@pytest.fixture(scope="session")
+def set_up_cluster(kubernetes_version: str) -> Iterator[clusters.Cluster]:
+    """A control plane for the modules that bring their own nodes and settings, with `sites.temporary`."""
+    yield from fixtures.started(kubernetes_version)
+
+
 RealSite = tuple[sites.Site, dict[str, live.Driver]]
 """A site, and the driver of each of its real nodes."""
 
@@ -115,7 +121,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if here(item) and item.path.name != "test_witness.py":
             used = getattr(item, "fixturenames", ())
-            home = "site" if "live_site" in used else "nodes" if "real_site" in used else item.path.stem
+            home = next((name for name in fixtures.SITES if name in used), item.path.stem)
             group = pytest.mark.xdist_group(f"live-{home}-{version_of(item)}")
             for mark in (pytest.mark.testbed, pytest.mark.slow, group):
                 item.add_marker(mark)

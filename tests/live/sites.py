@@ -8,11 +8,13 @@ of the driver where the version has such rules: all of it as deploy/scheduler ha
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
+import shutil
 import ssl
 import sys
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -187,3 +189,15 @@ def manifest(name: str) -> list[JsonDict]:
 
 def of(home: clusters.Cluster, fleet: presets.Fleet = FLEET) -> Site:
     return Site(home, fleet, ports.one(), ports.one())
+
+
+@contextlib.contextmanager
+def temporary(home: clusters.Cluster, fleet: presets.Fleet) -> Iterator[Site]:
+    """Yield a site that is not started yet. Afterwards, stop Muster and remove its logs and nodes; controllers stay."""
+    site = of(home, fleet)
+    try:
+        yield site
+    finally:
+        site.stop_muster()
+        home.remove_simulated_nodes()
+        shutil.rmtree(site.audit, ignore_errors=True)

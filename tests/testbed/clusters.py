@@ -122,6 +122,12 @@ class Cluster:
                 return
         raise process.Failed(f"nodes not Ready within {deadline_s:g} s: {', '.join(sorted(set(names) - ready))}")
 
+    def remove_simulated_nodes(self) -> None:
+        """Stop kwok and delete all nodes, ResourceSlices and DeviceClasses, in a cluster without real nodes."""
+        self.parts.stop("kwok")
+        kinds = "nodes,leases,resourceslices,deviceclasses"  # the next kwok would wait for the Leases to expire
+        self.kubectl("-n", "kube-node-lease", "delete", kinds, "--all", "--ignore-not-found", "--wait=false")
+
     def describe(self) -> dict[str, Any]:
         """Return what a person or a program wants to know of a running cluster."""
         return {

@@ -2,37 +2,45 @@
 
 ``tests/conftest.py`` takes these fixtures and hooks over. A cluster is started by the first test that asks for it and lives
 as long as the session. In a run with several workers all tests of a cluster are on one worker, and it ends after the last.
+
+Every run of pytest loads this module, so each fixture imports what it needs.
 """
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import uuid
 from collections.abc import AsyncIterator, Generator, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
-from scheduler.common.apiserver import client
-from tests.testbed import clusters, embedded, versions
-from tests.testbed.fleet import create, presets
-from tests.testbed.machine import cgroups, doctor, process
-from tests.testbed.parts import kwok
+from tests.testbed import versions
+from tests.testbed.machine import cgroups, process
+
+if TYPE_CHECKING:
+    from scheduler.common.apiserver import client
+    from tests.testbed import clusters
+    from tests.testbed.assumptions import world
 
 REQUIRED = bool(os.environ.get("MUSTER_TESTBED_REQUIRED"))  # .ci/run sets it: a part that is missing is a failure there
-CLUSTERS = ("assumed", "noded", "simulated", "fleet_500_session", "real_session", "cluster_session")
+CLUSTERS = ("control_plane", "controlled", "floor_nodes", "real_session", "cluster_session")
 """The fixtures that start a cluster."""
-SITES = ("live_site", "real_site")
+SITES = ("live_site", "real_site", "set_up_cluster")
 """Those of ``tests/live``, which start one with Muster."""
 AUDITED = "system:serviceaccount:muster-system:muster-dra-driver"  # whose requests the server of real nodes writes down
 LOG_LINES, LOG_WIDTH = 12, 400
+NEWEST_ONLY = pytest.mark.parametrize("control_plane", [versions.NEWEST], indirect=True)
+"""The mark of a test that needs `control_plane` in one version only."""
 
 
 def require(real_nodes: bool) -> None:
     """Skip where this machine lacks a part, with the remedy as reason; where the testbed is required, fail."""
+    from tests.testbed.machine import doctor
+
     if lacking := doctor.lacking(real_nodes):
         reason = "; ".join(f"{check.what}: {check.remedy}" for check in lacking)
         (pytest.fail if REQUIRED else pytest.skip)(f"no testbed here: {reason}")
@@ -46,12 +54,12 @@ def kubernetes_version() -> str:
 
 @pytest.fixture(scope="session")
 def cluster_session(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    yield from _started(clusters.Options(version=kubernetes_version))
+    yield from started(kubernetes_version)
 
 
 @pytest.fixture(scope="session")
 def real_session(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    yield from _started(clusters.Options(version=kubernetes_version, real_nodes=2, audited=AUDITED))
+    yield from started(kubernetes_version, real_nodes=2, audited=AUDITED)
 
 
 @pytest.fixture
@@ -66,23 +74,52 @@ def real_nodes(real_session: clusters.Cluster) -> clusters.Cluster:
     return _alive(real_session)
 
 
-@pytest.fixture(scope="session")
-def fleet_500_session(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    for home in _started(clusters.Options(version=kubernetes_version)):
-        kwok.start(home)
-        asyncio.run(_fleet(home, presets.fleet_500))
-        yield home
+@pytest.fixture(scope="session", params=versions.ASSUMED)
+def control_plane(request: pytest.FixtureRequest) -> Iterator[clusters.Cluster]:
+    """A control plane of each version. Each module must leave it without nodes, devices, webhooks and Helm releases."""
+    yield from started(request.param)
+
+
+@pytest.fixture(scope="module")
+def simulated(control_plane: clusters.Cluster) -> Iterator[clusters.Cluster]:
+    """`control_plane` with kwok. The nodes and devices that a module creates are removed after it."""
+    from tests.testbed.parts import kwok
+
+    kwok.start(control_plane)
+    yield control_plane
+    control_plane.remove_simulated_nodes()
+
+
+@pytest.fixture(scope="module")
+def assumed(simulated: clusters.Cluster) -> clusters.Cluster:
+    """`control_plane` with three simulated nodes of eight devices."""
+    from tests.testbed.assumptions import world
+
+    world.add_nodes(simulated)
+    return simulated
 
 
 @pytest.fixture
-def fleet_500(fleet_500_session: clusters.Cluster) -> clusters.Cluster:
-    """A control plane with 500 simulated nodes and their ResourceSlices, shared by the session."""
-    return _alive(fleet_500_session)
+async def here(assumed: clusters.Cluster) -> AsyncIterator[world.World]:
+    """A namespace of one test in `assumed`, with a client."""
+    from scheduler.common.apiserver import client
+    from tests.testbed.assumptions import world
+
+    async with await client.Client.connect(assumed.kubeconfig) as api, world.World.open(assumed, api) as opened:
+        yield opened
 
 
-async def _fleet(home: clusters.Cluster, fleet: presets.Fleet) -> None:
-    async with await client.Client.connect(home.kubeconfig) as api:
-        await create.create(api, fleet, home.kubernetes.minor)
+@pytest.fixture(scope="session")
+def controlled(kubernetes_version: str) -> Iterator[clusters.Cluster]:
+    """A control plane with the controllers of JobSet, LeaderWorkerSet and Kueue. Muster does not run on it."""
+    from tests.testbed.controllers import jobset, kueue, lws
+
+    frameworks = ("batch/job", "jobset.x-k8s.io/jobset", "leaderworkerset.x-k8s.io/leaderworkerset", "pod")
+    for home in started(kubernetes_version):
+        jobset.start(home)
+        lws.start(home)
+        kueue.start(home, frameworks=frameworks)
+        yield home
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +136,7 @@ class Space:
 @pytest.fixture
 def space(request: pytest.FixtureRequest) -> Iterator[Space]:
     """A namespace in the cluster that the test uses, with its default service account made; removed afterwards."""
-    name = next((name for name in ("real_nodes", "fleet_500", "cluster") if name in request.fixturenames), "cluster")
+    name = next((name for name in ("real_nodes", "simulated", "cluster") if name in request.fixturenames), "cluster")
     home: clusters.Cluster = request.getfixturevalue(name)
     made = Space(f"t-{uuid.uuid4().hex[:8]}", home)
     home.kubectl("create", "namespace", made.name)
@@ -112,11 +149,14 @@ def space(request: pytest.FixtureRequest) -> Iterator[Space]:
     home.kubectl("delete", "namespace", made.name, "--wait=false")
 
 
-def _started(options: clusters.Options) -> Iterator[clusters.Cluster]:
-    require(bool(options.real_nodes))
-    with clusters.Cluster(options).start() as started:
-        yield started
-    assert not left_behind(started), f"the testbed left {left_behind(started)}"
+def started(version: str, real_nodes: int = 0, audited: str = "") -> Iterator[clusters.Cluster]:
+    """Yield a new cluster once, then stop it and check that it has left nothing on the machine."""
+    from tests.testbed import clusters
+
+    require(bool(real_nodes))
+    with clusters.Cluster(clusters.Options(version, real_nodes, audited=audited)).start() as home:
+        yield home
+    assert not left_behind(home), f"the testbed left {left_behind(home)}"
 
 
 def _alive(home: clusters.Cluster) -> clusters.Cluster:
@@ -158,6 +198,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.testbed)
             item.add_marker(pytest.mark.slow)
             item.add_marker(pytest.mark.xdist_group("-".join([used[0], *_parameters(item, used[0])])))
+        asked = {each for name in ("kubernetes_version", *used) for each in _parameters(item, name)}
+        if "floor_nodes" in used or asked - {versions.NEWEST}:  # CI builds only the newest Kubernetes
+            item.own_markers[:] = [mark for mark in item.own_markers if mark.name not in ("proof", "regression")]
 
 
 def _parameters(item: pytest.Item, fixture: str) -> list[str]:
@@ -187,6 +230,8 @@ def pytest_runtest_makereport(
     """Attach the end of each part's log and the last Events to a test that failed in a cluster."""
     report = yield
     if report.failed:
+        from tests.testbed import clusters
+
         for value in getattr(item, "funcargs", {}).values():
             if isinstance(value, clusters.Cluster):
                 report.sections += story(value)
@@ -224,6 +269,9 @@ def last_events(home: clusters.Cluster, count: int = 25) -> str:
 @pytest.fixture
 async def api(tmp_path: Path) -> AsyncIterator[client.Client]:
     """A client of an embedded API server with Muster's namespace, for tests that need no more of a cluster."""
+    from scheduler.common.apiserver import client
+    from tests.testbed import embedded
+
     async with (
         embedded.Server() as server,
         await client.Client.connect(server.kubeconfig(tmp_path / "kubeconfig")) as api,

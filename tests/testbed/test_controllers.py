@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,7 +13,7 @@ from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed import clusters, fixtures
-from tests.testbed.controllers import controller, jobset, kueue, lws, manifests
+from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import create, presets
 from tests.testbed.parts import kwok
 
@@ -28,9 +27,9 @@ FLEET = presets.Fleet("ctl", presets.blocks(1, 2, "hgx-h100", 2))
 
 
 @pytest.fixture(scope="module")
-def machines(cluster_session: clusters.Cluster) -> Iterator[presets.Fleet]:
+def machines(controlled: clusters.Cluster) -> Iterator[presets.Fleet]:
     """Four simulated machines with their slices, and the device class of their GPUs."""
-    home = cluster_session
+    home = controlled
     if "kwok" not in home.parts.parts:
         kwok.start(home)
 
@@ -48,19 +47,9 @@ def machines(cluster_session: clusters.Cluster) -> Iterator[presets.Fleet]:
     asyncio.run(take())
 
 
-@pytest.fixture(scope="module")
-def with_jobset(cluster_session: clusters.Cluster) -> controller.Running:
-    return jobset.start(cluster_session)
-
-
-@pytest.fixture(scope="module")
-def with_kueue(cluster_session: clusters.Cluster, with_jobset: controller.Running) -> controller.Running:
-    return kueue.start(cluster_session)
-
-
-@pytest.fixture(scope="module")
-def with_lws(cluster_session: clusters.Cluster) -> controller.Running:
-    return lws.start(cluster_session)
+@pytest.fixture
+def cluster(controlled: clusters.Cluster) -> clusters.Cluster:
+    return controlled
 
 
 @pytest.fixture
@@ -75,7 +64,7 @@ async def api(cluster: clusters.Cluster) -> AsyncIterator[client.Client]:
 
 
 async def test_a_jobset_of_gated_pods_runs_to_completed(
-    api: client.Client, namespace: str, machines: presets.Fleet, with_jobset: controller.Running
+    api: client.Client, namespace: str, machines: presets.Fleet
 ) -> None:
     await manifests.apply(api, [_claim_template(namespace), _jobset(namespace)])
     pods = await _until("4 pods", lambda: _pods(api, namespace, 4))
@@ -89,34 +78,15 @@ async def test_a_jobset_of_gated_pods_runs_to_completed(
     assert all(pod["spec"]["nodeName"] in nodes for pod in await _list(api, _pods_path(namespace)))
 
 
-async def test_the_validating_webhook_of_jobset_is_asked(
-    api: client.Client, namespace: str, with_jobset: controller.Running
-) -> None:
+async def test_the_validating_webhook_of_jobset_is_asked(api: client.Client, namespace: str) -> None:
     wrong = _jobset(namespace)
     wrong["spec"]["successPolicy"] = {"operator": "All", "targetReplicatedJobs": ["nobody"]}
     with pytest.raises(errors.ApiError, match=r"vjobset\.kb\.io.*nobody"):
         await manifests.apply(api, [wrong])
 
 
-async def test_a_controller_that_ended_holds_its_objects_up_until_it_is_started_again(
-    api: client.Client, cluster: clusters.Cluster, namespace: str, with_jobset: controller.Running
-) -> None:
-    cluster.parts.stop("jobset")
-    try:
-        with pytest.raises(errors.ApiError, match=r"failed calling webhook .*mjobset\.kb\.io"):
-            await manifests.apply(api, [_jobset(namespace)])
-    finally:
-        await controller.started(cluster, jobset.JOBSET)
-    [kept] = await manifests.apply(api, [_jobset(namespace)])
-    assert kept["spec"]["network"]["enableDNSHostnames"] is True
-
-
 async def test_kueue_reserves_quota_for_claims_and_our_check_steers_the_pods(
-    api: client.Client,
-    cluster: clusters.Cluster,
-    namespace: str,
-    machines: presets.Fleet,
-    with_kueue: controller.Running,
+    api: client.Client, cluster: clusters.Cluster, namespace: str, machines: presets.Fleet
 ) -> None:
     workload = await _asked(api, cluster, namespace)
     target = next(machines.members()).name
@@ -138,26 +108,8 @@ async def test_kueue_reserves_quota_for_claims_and_our_check_steers_the_pods(
     await _until("quota released", lambda: _used(api, namespace, "0"))
 
 
-async def test_kueue_holds_back_what_exceeds_the_quota_of_the_device_class(
-    api: client.Client,
-    cluster: clusters.Cluster,
-    namespace: str,
-    machines: presets.Fleet,
-    with_kueue: controller.Running,
-) -> None:
-    await _queue(cluster, namespace, gpus=7)
-    await manifests.apply(api, [_claim_template(namespace), _jobset(namespace, queue="main")])
-    workload = await _until("a verdict", lambda: _workload(api, namespace, "QuotaReserved", "False"))
-    assert "muster.dev/gpu" in _condition(workload, "QuotaReserved")["message"]
-    assert not await _list(api, _pods_path(namespace))
-
-
 async def test_a_check_that_says_retry_is_asked_anew_at_once(
-    api: client.Client,
-    cluster: clusters.Cluster,
-    namespace: str,
-    machines: presets.Fleet,
-    with_kueue: controller.Running,
+    api: client.Client, cluster: clusters.Cluster, namespace: str, machines: presets.Fleet
 ) -> None:
     workload = await _asked(api, cluster, namespace)
     await _decide(api, workload, "Retry", message="no room in one block")
@@ -166,11 +118,7 @@ async def test_a_check_that_says_retry_is_asked_anew_at_once(
 
 
 async def test_a_retry_with_a_delay_keeps_its_quota_until_the_delay_is_over(
-    api: client.Client,
-    cluster: clusters.Cluster,
-    namespace: str,
-    machines: presets.Fleet,
-    with_kueue: controller.Running,
+    api: client.Client, cluster: clusters.Cluster, namespace: str, machines: presets.Fleet
 ) -> None:
     """Kueue 0.19 waits for ``requeueAt`` before it evicts, so whoever wants others to have the quota gives no delay."""
     workload = await _asked(api, cluster, namespace)
@@ -181,31 +129,8 @@ async def test_a_retry_with_a_delay_keeps_its_quota_until_the_delay_is_over(
     await _until("a second time", lambda: _retried(api, namespace))
 
 
-async def test_kueue_leaves_nothing_in_etc(with_kueue: controller.Running) -> None:
-    inside = Path(f"/proc/{with_kueue.process.pid}/root/etc/kueue/metrics/certs/tls.crt")
-    assert inside.read_bytes() == (with_kueue.seat.certificates / "tls.crt").read_bytes()
-    assert not Path("/etc/kueue").exists()
-
-
-async def test_a_leader_worker_set_starts(
-    api: client.Client, namespace: str, machines: presets.Fleet, with_lws: controller.Running
-) -> None:
-    await manifests.apply(api, [_claim_template(namespace), _leader_worker_set(namespace)])
-    pods = await _until("4 pods", lambda: _pods(api, namespace, 4))
-    assert sorted((_index(pod, "group-index"), _index(pod, "worker-index")) for pod in pods) == [
-        ("0", "0"),
-        ("0", "1"),
-        ("1", "0"),
-        ("1", "1"),
-    ]
-    assert all(_gates(pod) == [GATE] for pod in pods)
-    await _ungate(api, pods)
-    ready = await _until("Available", lambda: _with(api, _lws_path(namespace), "Available"), 60)
-    assert ready["status"]["readyReplicas"] == 2
-
-
 async def test_workers_that_wait_for_a_ready_leader_do_not_exist_while_it_is_gated(
-    api: client.Client, namespace: str, machines: presets.Fleet, with_lws: controller.Running
+    api: client.Client, namespace: str, machines: presets.Fleet
 ) -> None:
     """Whoever waits for all pods of such a group before it removes a gate waits for ever."""
     late = _leader_worker_set(namespace)
@@ -389,7 +314,3 @@ def _pods_path(namespace: str) -> str:
 
 def _set_path(namespace: str) -> str:
     return f"/apis/jobset.x-k8s.io/v1alpha2/namespaces/{namespace}/jobsets/train"
-
-
-def _lws_path(namespace: str) -> str:
-    return f"/apis/leaderworkerset.x-k8s.io/v1/namespaces/{namespace}/leaderworkersets/decode"

@@ -22,7 +22,7 @@ from scheduler.web import server, webhook
 from scheduler.web.pod_rules import former_places
 from scheduler.workloads import plans
 from scheduler.writer import pod_patch
-from tests.testbed import bodies, clusters
+from tests.testbed import bodies
 from tests.testbed.assumptions import world
 from tests.testbed.controllers import manifests, webhooks
 from tests.web import given, reviews
@@ -66,12 +66,6 @@ async def applied(api: client.Client, loaded: list[JsonDict]) -> AsyncIterator[N
         known = manifests.Paths(api)
         for item in reversed(loaded):
             await api.delete(await known.of(item))
-
-
-@pytest.fixture
-async def here(assumed: clusters.Cluster) -> AsyncIterator[world.World]:
-    async with await client.Client.connect(assumed.kubeconfig) as api, world.World.open(assumed, api) as opened:
-        yield opened
 
 
 @pytest.fixture
@@ -208,6 +202,7 @@ PLUGIN_PODS = (
 )
 
 
+@pytest.mark.regression
 async def test_the_policy_gates_without_a_webhook(here: world.World) -> None:
     if here.minor < 36:
         pytest.skip("MutatingAdmissionPolicy v1 came with 1.36")

@@ -19,7 +19,7 @@ from scheduler.web.extender_api import answers
 from tests.placement import fleets
 from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import kube_scheduler, world
-from tests.testbed.assumptions.control_planes import NODES
+from tests.testbed.assumptions.world import NODES
 from tests.web import given
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,25 +15,19 @@ from tests.driver import allocations, host
 from tests.driver.allocations import MPS, Wanted
 from tests.driver.claims.trays import IMEX, TRAY, prepared
 from tests.support import live
-from tests.testbed import bodies, clusters, fixtures, versions
+from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
-from tests.testbed.parts import kwok
-
-pytestmark = [pytest.mark.slow, pytest.mark.testbed]
 
 WAIT_S = 60.0
 
 
-@pytest.fixture(scope="module", params=[versions.NEWEST, versions.FLOOR])
-def cluster(request: pytest.FixtureRequest) -> Iterator[clusters.Cluster]:
+@pytest.fixture(scope="module")
+def cluster(simulated: clusters.Cluster) -> clusters.Cluster:
     """A control plane with one simulated tray of an NVL72."""
-    fixtures.require(real_nodes=False)
-    with clusters.Cluster(clusters.Options(version=request.param)).start() as home:
-        kwok.start(home)
-        items = (live.device_class(), world.node(TRAY.name), *allocations.slices(TRAY, home.kubernetes.minor))
-        home.kubectl("create", "-f", "-", stdin="\n---\n".join(map(world.text, items)))
-        home.wait_ready((TRAY.name,))
-        yield home
+    items = (live.device_class(), world.node(TRAY.name), *allocations.slices(TRAY, simulated.kubernetes.minor))
+    simulated.kubectl("create", "-f", "-", stdin="\n---\n".join(map(world.text, items)))
+    simulated.wait_ready((TRAY.name,))
+    return simulated
 
 
 def shape(claim: dict[str, Any]) -> list[dict[str, Any]]:

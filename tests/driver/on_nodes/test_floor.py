@@ -1,4 +1,4 @@
-"""The live tests again, on the oldest Kubernetes that is supported, and what its lack of device taints changes.
+"""The tests that depend on the kubelet, on the oldest Kubernetes that is supported, and what its lack of device taints changes.
 
 Partitions are alpha there and turned on, so that MIG devices can be shown; taints and the kubelet's health status stay off,
 as they are by default. Shares are turned on and never published, since the scheduler of that version goes wrong over them:
@@ -17,7 +17,6 @@ from tests.driver.on_nodes import live
 from tests.driver.on_nodes.setups import (
     GPU,
     WHOLE,
-    dgx,  # noqa: F401  a fixture
     driver_on,
     rights_were_enough,
 )
@@ -25,23 +24,16 @@ from tests.driver.on_nodes.test_live import (  # noqa: F401  collected here too,
     test_a_container_sees_its_two_gpus_and_they_are_given_back,
     test_a_kubelet_that_wiped_the_slices_has_them_back_at_once,
     test_a_mig_device_is_made_on_demand_and_removed,
-    test_a_pair_of_a_dgx_1v_has_two_links,
-    test_a_reboot_brings_back_what_is_prepared,
-    test_a_reboot_makes_the_mig_devices_of_running_claims_anew,
     test_an_upgrade_under_a_storm_fails_no_prepare,
-    test_killed_under_a_pod_it_goes_on,
-    test_slices_are_seen_through_the_api,
 )
 from tests.hardware import machine
 from tests.testbed import bodies, clusters, fixtures, versions
-
-pytestmark = [pytest.mark.slow, pytest.mark.testbed]
 
 GATES = ("DRAPartitionableDevices", "DRAConsumableCapacity")
 
 
 @pytest.fixture(scope="module")
-def floor() -> Iterator[clusters.Cluster]:
+def floor_nodes() -> Iterator[clusters.Cluster]:
     fixtures.require(real_nodes=True)
     made = clusters.Cluster(clusters.Options(version=versions.FLOOR, real_nodes=2, audited=fixtures.AUDITED))
     made.control.version = replace(made.kubernetes, gates=made.kubernetes.gates + GATES)
@@ -50,16 +42,16 @@ def floor() -> Iterator[clusters.Cluster]:
 
 
 @pytest.fixture
-def real_nodes(floor: clusters.Cluster) -> clusters.Cluster:
-    return floor
+def real_nodes(floor_nodes: clusters.Cluster) -> clusters.Cluster:
+    return floor_nodes
 
 
 @pytest.fixture(scope="module")
-def hgx_module(floor: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[live.Driver]:
+def hgx_module(floor_nodes: clusters.Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[live.Driver]:
     """The driver on ``real-0``, an HGX H100."""
     for device_class in live.classes([WHOLE]):
-        floor.kubectl("apply", "-f", "-", stdin=live.text(device_class))
-    driver = driver_on(floor, "real-0", "hgx-h100", tmp_path_factory.mktemp("hgx"))
+        floor_nodes.kubectl("apply", "-f", "-", stdin=live.text(device_class))
+    driver = driver_on(floor_nodes, "real-0", "hgx-h100", tmp_path_factory.mktemp("hgx"))
     driver.start()
     yield driver
     driver.close()
@@ -74,9 +66,9 @@ def hgx(hgx_module: live.Driver, real_nodes: clusters.Cluster) -> live.Driver:
 
 
 @pytest.fixture
-def mig(hgx: live.Driver, floor: clusters.Cluster, tmp_path: Path) -> Iterator[live.Driver]:
+def mig(hgx: live.Driver, floor_nodes: clusters.Cluster, tmp_path: Path) -> Iterator[live.Driver]:
     """The driver on ``real-1``, a DGX A100 with one GPU in MIG mode."""
-    driver = driver_on(floor, "real-1", "dgx-a100", tmp_path / "mig", (3,))
+    driver = driver_on(floor_nodes, "real-1", "dgx-a100", tmp_path / "mig", (3,))
     driver.arrive()
     yield driver
     driver.leave()
@@ -135,6 +127,5 @@ def events(space: fixtures.Space, pod: str) -> str:
     return space.kubectl("get", "events", selector, "-o", "jsonpath={range .items[*]}{.message}{'\\n'}{end}")
 
 
-@pytest.mark.xdist_group("cluster_session")  # that of the tests above: it looks at what they asked of this cluster
-def test_the_rights_of_its_account_are_enough_here_too(hgx: live.Driver, floor: clusters.Cluster) -> None:
-    rights_were_enough(floor)
+def test_the_rights_of_its_account_are_enough_here_too(hgx: live.Driver, floor_nodes: clusters.Cluster) -> None:
+    rights_were_enough(floor_nodes)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import signal
 import time
 import uuid
@@ -83,6 +84,7 @@ def test_slices_are_seen_through_the_api(hgx: live.Driver) -> None:
     assert [(item["metadata"]["name"], item["metadata"]["resourceVersion"]) for item in hgx.slices()] == before
 
 
+@pytest.mark.proof
 def test_a_container_sees_its_two_gpus_and_they_are_given_back(hgx: live.Driver, space: fixtures.Space) -> None:
     pair = live.request(WHOLE, GPU, 2, constraint=f"{live.DRIVER}/nvlinkIsland")
     live.create(space, live.claim("pair", pair), live.pod(hgx, "user", "pair"))
@@ -306,6 +308,7 @@ def test_a_reboot_makes_the_mig_devices_of_running_claims_anew(mig: live.Driver,
     live.wait("removed", lambda: not live.instances(mig) and not mig.prepared(), 20)
 
 
+@pytest.mark.proof
 def test_a_mig_device_is_made_on_demand_and_removed(mig: live.Driver, space: fixtures.Space) -> None:
     live.create(space, live.claim("slice", live.request(WHOLE, SLICE)), live.pod(mig, "slice", "slice"))
     assert not live.instances(mig)
@@ -320,7 +323,7 @@ def test_a_mig_device_is_made_on_demand_and_removed(mig: live.Driver, space: fix
 def test_killed_between_two_steps_the_kubelet_brings_it_to_its_end(
     mig: live.Driver, space: fixtures.Space, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One of the points of `test_live_kill` under the real kubelet: an instance that no list of MIG devices shows yet."""
+    """One of the points of `test_kill.py` under the real kubelet: an instance that no list of MIG devices shows yet."""
     mig.stop()
     monkeypatch.setenv(faultpoint.VARIABLE, "mig-gpu-instance-created")
     mig.start()
@@ -342,7 +345,7 @@ def test_killed_between_two_steps_the_kubelet_brings_it_to_its_end(
 
 def test_a_driver_that_is_idle_takes_little_memory(hgx: live.Driver) -> None:
     """With the kubelet that watches its health, and after all that the tests before this one had it do."""
-    seen = max(hgx.resident() for _ in process.until(3, 0.2))
+    seen = max(hgx.resident() for _ in itertools.islice(process.until(3, 0.2), 15))
     print(f"resident memory of the driver: {seen:.1f} MiB")
     assert seen < 120
 

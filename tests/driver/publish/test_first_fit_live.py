@@ -6,7 +6,6 @@ All nodes of a control plane are filled and drained side by side: each has its o
 import asyncio
 import os
 import random
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -16,16 +15,12 @@ from scheduler.model import claims
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from tests.driver.publish import first_fit
-from tests.testbed import bodies, clusters, fixtures, versions
+from tests.testbed import bodies, clusters
 from tests.testbed.assumptions import world
-from tests.testbed.parts import kwok
-
-pytestmark = [pytest.mark.slow, pytest.mark.testbed]
 
 CLASS = "first-fit"
 KINDS = ("dgx-1v", "hgx-h100-4", "a100-pcie-pairs", "a100-pcie-pairs-crossed")
 ORDERS = ("ours", "index")
-SERVERS = {"1.37": versions.NEWEST, "1.34": versions.FLOOR}
 CLAIMS = int(os.environ.get("MUSTER_ROUNDS", "12"))
 """Of each node; `make test-live` takes many more."""
 INFORMED_S = 0.3
@@ -43,20 +38,17 @@ def name(kind: str, order: str) -> str:
     return f"{kind}-{order}"
 
 
-@pytest.fixture(scope="module", params=SERVERS, ids=list(SERVERS))
-def fleet(request: pytest.FixtureRequest) -> Iterator[clusters.Cluster]:
+@pytest.fixture(scope="module")
+def fleet(simulated: clusters.Cluster) -> clusters.Cluster:
     """A control plane with a simulated node of each kind in each order."""
-    fixtures.require(real_nodes=False)
     gpus = bodies.device_class(CLASS, claims.DRIVER)
     gpus["spec"]["selectors"][0]["cel"]["expression"] += f" && device.attributes['{claims.DRIVER}'].type == 'gpu'"
     places = [(kind, order) for kind in KINDS for order in ORDERS]
-    with clusters.Cluster(clusters.Options(version=SERVERS[request.param])).start() as home:
-        kwok.start(home)
-        made = [world.node(name(*place)) for place in places]
-        made += [item for place in places for item in items(*place, home.kubernetes.minor)]
-        home.kubectl("create", "-f", "-", stdin="\n---\n".join(world.text(gpu) for gpu in (gpus, *made)))
-        home.wait_ready(tuple(name(*place) for place in places))
-        yield home
+    made = [world.node(name(*place)) for place in places]
+    made += [item for place in places for item in items(*place, simulated.kubernetes.minor)]
+    simulated.kubectl("create", "-f", "-", stdin="\n---\n".join(world.text(gpu) for gpu in (gpus, *made)))
+    simulated.wait_ready(tuple(name(*place) for place in places))
+    return simulated
 
 
 async def test_kube_scheduler_takes_what_our_first_fit_takes(fleet: clusters.Cluster) -> None:

@@ -114,6 +114,8 @@ async def logged(team: teams.Team) -> AsyncIterator[Path]:
     # A gang that waits for a better place starts when a timer rings, and no trace says how late that was.
     team.site.start_muster("--least-bandwidth", "0")
     yield max(team.site.audit.iterdir())
+    team.site.stop_muster()
+    team.site.start_muster()
     for name in PRIORITIES:
         await team.api.delete(f"{PRIORITY_CLASSES}/{name}")
 
@@ -149,6 +151,7 @@ async def live_run(team: teams.Team) -> None:
     await team.empty()
 
 
+@pytest.mark.proof
 @pytest.mark.timeout(600)
 async def test_the_simulator_decides_what_a_live_run_did(team: teams.Team, logged: Path, tmp_path: Path) -> None:
     await live_run(team)

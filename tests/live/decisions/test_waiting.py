@@ -28,6 +28,7 @@ STOCK, GANGS = 24, 10
 """Stock pods of one GPU, gangs of two pods of two: 64 of 80 GPUs."""
 
 
+@pytest.mark.proof
 @pytest.mark.floor
 async def test_gangs_without_room_read_why_within_a_second_and_start_when_there_is(team: teams.Team) -> None:
     def why(gang: str) -> str:

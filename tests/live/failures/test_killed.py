@@ -17,33 +17,6 @@ from tests.live.failures.kill_scenes import (
 __all__ = ["clean"]  # fixtures
 
 
-# A JobSet starts.
-
-
-# A pod of a running JobSet is lost and made anew; the others keep what they have.
-
-
-# A lone pod starts.
-
-
-# A gang is evicted by one of higher priority: plain pods, which nobody makes anew, and a JobSet, which waits then.
-
-
-# The node under a gang that has a whole rack is taken away, which evicts it with the settings as they come.
-
-
-# A gang that never fits is rejected; a gang ends whose owner stays, so that no garbage collector takes its record away.
-
-
-# A start that was cut off is undone, since a pod is gone meanwhile; it is killed while it is undone.
-
-
-# Kueue asks.
-
-
-# A pod that was gated in vain: its claim is for devices of somebody else.
-
-
 ALWAYS = ("start", "refill", "lone", "evict", "undo", "kueue")
 """The scenes of which one kill is tried in every run."""
 
@@ -52,6 +25,8 @@ ELSEWHERE = ("claim-unprotected",)
 
 KILLS = [(name, point) for name, scene in SCENES.items() for point in scene.kills]
 TRIED = KILLS if EVERY else [(name, SCENES[name].kills[0]) for name in ALWAYS]
+PROOFS = [(name, SCENES[name].kills[0]) for name in ("start", "undo")]
+"""The next leader finishes a start that was cut off, or undoes it."""
 
 
 def test_no_kind_of_write_is_left_out() -> None:
@@ -59,7 +34,9 @@ def test_no_kind_of_write_is_left_out() -> None:
     assert points | set(ELSEWHERE) == set(faultpoint.POINTS)
 
 
-@pytest.mark.parametrize(("name", "point"), TRIED, ids=[f"{name}-{point}" for name, point in TRIED])
+@pytest.mark.parametrize(
+    ("name", "point"), [pytest.param(*kill, marks=[pytest.mark.proof] if kill in PROOFS else []) for kill in TRIED]
+)
 async def test_a_gang_is_whole_or_absent_after_a_kill(clean: teams.Team, name: str, point: str) -> None:
     team, scene = clean, SCENES[name]
     if name == "kueue" and not team.site.tainted:

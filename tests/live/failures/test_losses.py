@@ -70,14 +70,6 @@ async def whole(team: teams.Team, count: int, other_than: str = "") -> dict[str,
     return pods
 
 
-async def test_a_pod_that_is_deleted_by_force_is_replaced(after: teams.Team) -> None:
-    pods = await running(after)
-    lost = next(iter(pods.values()))
-    await after.api.delete(after.path("v1", "pods", lost["metadata"]["name"]), grace_s=0)
-    await whole(after, 3, lost["metadata"]["uid"])
-    await after.phase("job-train", "Running")
-
-
 async def test_a_claim_that_is_deleted_under_a_running_pod_stays_until_the_pod_ends(after: teams.Team) -> None:
     pods = await running(after)
     [claim] = await after.claims_of(next(iter(pods)))
@@ -217,6 +209,7 @@ async def only(team: teams.Team, pods: list[JsonDict]) -> bool:
     return set(await team.devices()) == {pod["metadata"]["name"] for pod in pods}
 
 
+@pytest.mark.regression
 async def test_a_job_grows_and_shrinks(after: teams.Team) -> None:
     path = after.path(work.BATCH, "jobs", "train")
     before = await running(after, pods=2)
@@ -234,6 +227,7 @@ async def test_a_job_grows_and_shrinks(after: teams.Team) -> None:
     await after.until(small)
 
 
+@pytest.mark.regression
 async def test_a_device_that_its_driver_taints_is_left_and_the_gang_goes_on(after: teams.Team) -> None:
     if after.site.home.kubernetes.minor < 36:
         pytest.skip("device taints are off before 1.36")
@@ -253,6 +247,7 @@ async def test_a_device_that_its_driver_taints_is_left_and_the_gang_goes_on(afte
         await after.api.patch(path, {"spec": {"devices": devices}})
 
 
+@pytest.mark.regression
 @pytest.mark.floor
 @pytest.mark.parametrize("pods", [3, 4], ids=["beside a spare machine", "in a full rack"])
 async def test_a_node_that_is_deleted_under_a_gang_takes_its_pod_along_or_all(after: teams.Team, pods: int) -> None:

@@ -11,7 +11,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import audit, queues, sites, teams, work
 from tests.support import live
-from tests.testbed import clusters, fixtures
+from tests.testbed import clusters
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import nodes, presets
 
@@ -19,13 +19,12 @@ FLEET = presets.Fleet("plugin", ((presets.Rack("hgx-h100", 2), presets.Rack("hgx
 
 
 @pytest.fixture(scope="module")
-def site(kubernetes_version: str) -> Iterator[sites.Site]:
-    fixtures.require(real_nodes=False)
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
-        made = sites.of(home, FLEET)
+def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
+    with sites.temporary(set_up_cluster, FLEET) as made:
         made.start((), "--preempt=execute")
-        home.kubectl("delete", "deviceclasses", "--all")
-        kueue.start(home, frameworks=("batch/job",), settings={"resources": {}})
+        made.home.kubectl("delete", "deviceclasses", "--all")
+        made.home.parts.stop("kueue")
+        kueue.start(made.home, frameworks=("batch/job",), settings={"resources": {}})
         yield made
         print(audit.replayed(made.audit))
 

@@ -11,7 +11,7 @@ import pytest
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import audit, queues, sites, teams, work
-from tests.testbed import clusters, fixtures
+from tests.testbed import clusters
 from tests.testbed.controllers import kueue
 from tests.testbed.fleet import nodes, presets
 
@@ -23,13 +23,11 @@ ALL_NODES = {nodes.FLEET_LABEL: FLEET.name}
 
 
 @pytest.fixture(scope="module")
-def site(kubernetes_version: str) -> Iterator[sites.Site]:
-    fixtures.require(real_nodes=False)
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
-        made = sites.of(home, FLEET)
+def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
+    with sites.temporary(set_up_cluster, FLEET) as made:
         run_kueue(made, "")  # first: Muster looks for new CRDs only twice a minute
         made.start(("lws",), CLAIMED)
-        home.kubectl("taint", "nodes", "--all", f"{queues.GPU}=present:NoSchedule")
+        made.home.kubectl("taint", "nodes", "--all", f"{queues.GPU}=present:NoSchedule")
         yield made
         print(audit.replayed(made.audit))
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names
 from tests.live import racks, teams, work
@@ -37,6 +39,7 @@ async def check(team: teams.Team, state: str, within_s: float = teams.WAIT_S) ->
     return pair
 
 
+@pytest.mark.proof
 async def test_a_jobset_that_kueue_admits_lands_in_one_rack(team: teams.Team) -> None:
     """The pods come to the devices that were kept for them."""
     await submit(team, 4)

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from scheduler.common.apiserver import paths
 from scheduler.model import names
 from scheduler.writer import fenced_client
@@ -22,6 +24,7 @@ def user(name: str):
     return work.pod(name, resourceClaims=[{"name": "devices", "resourceClaimName": "own"}])
 
 
+@pytest.mark.regression
 async def test_a_claim_whose_config_allows_no_write_in_json_gets_devices(team: teams.Team) -> None:
     parameters = {"kind": "GpuConfig", "apiVersion": "gpu.muster.dev/v1alpha1"}
     path = await own_claim(team, config=[{"opaque": {"driver": "gpu.muster.dev", "parameters": parameters}}])

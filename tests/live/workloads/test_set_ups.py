@@ -14,7 +14,7 @@ from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import claims, names
 from tests.live import audit, jobset_policies, queues, sites, teams, work
-from tests.testbed import clusters, fixtures
+from tests.testbed import clusters
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import nodes, presets
 
@@ -25,18 +25,22 @@ HIGH = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata
 
 
 @pytest.fixture(scope="module", params=DRIVERS)
-def site(request: pytest.FixtureRequest, kubernetes_version: str) -> Iterator[sites.Site]:
-    """Two racks of three machines with eight GPUs, and the real Kueue."""
-    fixtures.require(real_nodes=False)
+def site(request: pytest.FixtureRequest, set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
+    """Two racks of three machines with eight GPUs."""
     device_class = "" if request.param == presets.DEVICE_PLUGIN else request.param
     claimed = [f"--extended-resources={queues.GPU}={device_class}"] if device_class else []
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
-        made = sites.of(home, presets.Fleet("e2e", (RACKS,), request.param))
+    with sites.temporary(set_up_cluster, presets.Fleet("e2e", (RACKS,), request.param)) as made:
         made.start((), "--preempt=execute", *claimed)
-        queues.start_kueue(made, device_class, ("batch/job",))
-        home.kubectl("taint", "nodes", "--all", f"{queues.GPU}=present:NoSchedule")
+        made.home.kubectl("taint", "nodes", "--all", f"{queues.GPU}=present:NoSchedule")
         yield made
         print(audit.replayed(made.audit))
+
+
+@pytest.fixture(scope="module")
+def with_kueue(site: sites.Site) -> None:
+    """Start the real Kueue with the configuration for the site's driver."""
+    device_class = "" if site.fleet.driver == presets.DEVICE_PLUGIN else site.fleet.driver
+    queues.start_kueue(site, device_class, ("batch/job",))
 
 
 @pytest.fixture
@@ -111,11 +115,7 @@ async def gpus_are_given_out_once(team: teams.Team) -> None:
             assert sorted(devices[name]) == [f"{pod['spec']['nodeName']}/gpu-{index}" for index in range(8)]
 
 
-async def take_one_machine_of_each_rack(team: teams.Team) -> None:
-    await team.apply(*(job(rack, 1, nodeSelector={work.RACK: rack}) for rack in (FIRST_RACK, SECOND_RACK)))
-    await team.bound(2)
-
-
+@pytest.mark.proof
 async def test_a_gang_starts_whole_and_the_next_waits_whole(team: teams.Team) -> None:
     await team.apply(job("first", 4))
     await runs(team, "first", 4)
@@ -123,14 +123,6 @@ async def test_a_gang_starts_whole_and_the_next_waits_whole(team: teams.Team) ->
     assert "lacks 8 GPUs" in await waits_whole(team, "second", 3)
     await team.delete(work.BATCH, "jobs", "first")
     await runs(team, "second", 3)
-
-
-async def test_a_gang_waits_for_one_rack_although_the_cluster_has_the_gpus(team: teams.Team) -> None:
-    await take_one_machine_of_each_rack(team)
-    await team.apply(job("train", 3, work.IN_ONE_RACK))
-    assert "rack" in await waits_whole(team, "train", 3)
-    await team.delete(work.BATCH, "jobs", SECOND_RACK)
-    assert await team.racks(await runs(team, "train", 3)) == {SECOND_RACK}
 
 
 async def test_a_gang_of_higher_priority_preempts_one_whole_gang(team: teams.Team) -> None:
@@ -170,6 +162,7 @@ async def is_held(team: teams.Team, name: str, text: str) -> None:
     assert not await pods_of(team, name)
 
 
+@pytest.mark.usefixtures("with_kueue")
 async def test_kueue_admits_gangs_by_its_quota(team: teams.Team) -> None:
     await queues.create(team, 24)
     await team.apply(job("first", 2, labels=queues.QUEUED))
@@ -180,6 +173,7 @@ async def test_kueue_admits_gangs_by_its_quota(team: teams.Team) -> None:
     await runs(team, "second", 2)
 
 
+@pytest.mark.usefixtures("with_kueue")
 async def test_a_gang_of_a_queue_with_a_topology_gets_one_rack(team: teams.Team) -> None:
     await queues.create(team, 96, {nodes.FLEET_LABEL: "e2e"})
     await team.apply(job("blocker", 1, nodeSelector={work.RACK: FIRST_RACK}))
@@ -190,13 +184,3 @@ async def test_a_gang_of_a_queue_with_a_topology_gets_one_rack(team: teams.Team)
     # With the plugin Kueue sees the GPUs of the nodes and refuses by itself; else Muster's check does.
     on_plugin = team.site.fleet.driver == presets.DEVICE_PLUGIN
     await is_held(team, "wide", "allows to fit only" if on_plugin else "no rack can hold")
-
-
-@pytest.mark.parametrize("site", [presets.DEVICE_PLUGIN], indirect=True)
-async def test_on_the_plugin_a_queue_with_a_topology_needs_no_admission_check(team: teams.Team) -> None:
-    await queues.create(team, 48, {nodes.FLEET_LABEL: "e2e"})
-    unchanged = {"spec": {"admissionChecksStrategy": None}}
-    await team.api.patch(f"/apis/{kueue.VERSION}/clusterqueues/{team.name}", unchanged)
-    await team.apply(*(job(name, 3, queues.IN_ONE_RACK, queues.QUEUED) for name in ("left", "right")))
-    racks = [await team.racks(await runs(team, name, 3)) for name in ("left", "right")]
-    assert sorted(map(sorted, racks)) == [[FIRST_RACK], [SECOND_RACK]]

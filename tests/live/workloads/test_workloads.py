@@ -12,6 +12,7 @@ GROUP = "leaderworkerset.sigs.k8s.io/group-index"
 CLIQUE = "nvidia.com/gpu.clique"
 
 
+@pytest.mark.proof
 @pytest.mark.floor
 async def test_a_jobset_lands_in_one_rack(team: teams.Team) -> None:
     await team.apply(work.jobset("train", {"workers": work.job_spec(4, notes=work.IN_ONE_RACK)}))
@@ -23,12 +24,7 @@ async def test_a_jobset_lands_in_one_rack(team: teams.Team) -> None:
     assert "GangPlanned" in events and "4 pods on 4 nodes in rack" in events and "JobSet/train" in events
 
 
-@pytest.mark.floor
-async def test_a_job_lands_in_one_rack(team: teams.Team) -> None:
-    await team.apply(work.job("train", 4, notes=work.IN_ONE_RACK))
-    await lands_in_one_rack(team, "job-train")
-
-
+@pytest.mark.proof
 @pytest.mark.floor
 async def test_each_replica_of_a_leader_worker_set_lands_in_one_rack(team: teams.Team) -> None:
     await team.apply(work.leader_worker_set("decode", 4, replicas=2, notes=work.IN_ONE_RACK))
@@ -38,12 +34,6 @@ async def test_each_replica_of_a_leader_worker_set_lands_in_one_rack(team: teams
         assert {pod["metadata"]["labels"][GROUP] for pod in pods} == {group}
         racks.append(await team.racks(pods))
     assert racks[0] != racks[1]
-
-
-async def test_plain_pods_that_name_their_gang_land_in_one_rack(team: teams.Team) -> None:
-    await team.create(work.gang("train", 4, notes=work.IN_ONE_RACK))
-    pods = await lands_in_one_rack(team, "gang-train")
-    assert [pod["metadata"]["name"] for pod in pods] == [f"train-{i}" for i in range(4)]
 
 
 @pytest.mark.floor

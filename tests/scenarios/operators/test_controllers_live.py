@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,17 +14,16 @@ from scheduler.model import names, requests
 from scheduler.objects.pods import Pod, read
 from scheduler.workloads import identities, observed_gangs, recognition
 from tests.support import bodies
-from tests.testbed import clusters, fixtures
+from tests.testbed import clusters
 from tests.testbed.assumptions import world
-from tests.testbed.controllers import jobset, kueue, lws, manifests
+from tests.testbed.controllers import kueue, manifests
 
-pytestmark = [pytest.mark.slow, pytest.mark.testbed, pytest.mark.timeout(1800), pytest.mark.xdist_group("kueue")]
+pytestmark = pytest.mark.timeout(1800)
 
 RACK = "example.com/rack"
 JOBSETS, LWS = "jobset.x-k8s.io/v1alpha2", "leaderworkerset.x-k8s.io/v1"
 PLACES = {"JobSet": (JOBSETS, "jobsets"), "Job": ("batch/v1", "jobs"), "LeaderWorkerSet": (LWS, "leaderworkersets")}
 QUEUE = {"kueue.x-k8s.io/queue-name": "main"}
-FRAMEWORKS = ("batch/job", "jobset.x-k8s.io/jobset", "leaderworkerset.x-k8s.io/leaderworkerset", "pod")
 
 
 @dataclass(frozen=True)
@@ -110,16 +109,6 @@ class Space:
 
     async def status(self, name: str, status: dict[str, Any]) -> None:
         await self.here.api.patch(f"{self.here.path('pods')}/{name}/status", {"status": status})
-
-
-@pytest.fixture(scope="module")
-def controlled(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    fixtures.require(real_nodes=False)
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
-        jobset.start(home)
-        lws.start(home)
-        kueue.start(home, frameworks=FRAMEWORKS)
-        yield home
 
 
 @pytest.fixture

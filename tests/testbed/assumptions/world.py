@@ -16,8 +16,10 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 from tests.testbed import bodies, clusters
+from tests.testbed.machine import process
 
 DRIVER = "gpu.test.muster.dev"
+NODES = ("kw-0", "kw-1", "kw-2")
 FINALIZER = "resource.kubernetes.io/delete-protection"
 GATE = "muster.dev/placement"
 WAIT_S = patient(20.0)
@@ -152,6 +154,17 @@ class World:
         except errors.ApiError as error:
             return error
         raise AssertionError(f"the API server accepted it: {json.dumps(done)[:500]}")
+
+
+def add_nodes(home: clusters.Cluster) -> None:
+    """Create `NODES` with eight devices each, and wait until all of them take pods."""
+    devices = [f"gpu-{index}" for index in range(8)]
+    items = [bodies.device_class("gpu.test", DRIVER), *map(node, NODES)]
+    items += [bodies.resource_slice(f"{name}-s", DRIVER, name, devices) for name in NODES]
+    home.kubectl("create", "-f", "-", stdin="\n---\n".join(map(text, items)))
+    home.wait_ready(NODES)
+    taints = "get", "nodes", "-o", "jsonpath={.items[*].spec.taints}"
+    assert any(not home.kubectl(*taints).strip() for _ in process.until(20)), home.kubectl(*taints)
 
 
 def now() -> str:

@@ -11,7 +11,6 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from tests.testbed import bodies, embedded, versions
 from tests.testbed.assumptions import world
-from tests.testbed.assumptions.control_planes import NODES
 from tests.testbed.assumptions.test_claims import (  # noqa: F401
     test_a_claim_of_a_template_goes_with_its_pod,
     test_a_gated_pod_gets_its_claim_from_the_template,
@@ -45,6 +44,7 @@ from tests.testbed.assumptions.test_slices import (  # noqa: F401
     test_slices_can_be_selected_by_node_and_driver,
     test_versions_in_attributes_have_to_be_semantic,
 )
+from tests.testbed.assumptions.world import NODES
 from tests.testbed.contract.suite.lists import *  # noqa: F403
 from tests.testbed.contract.suite.objects import *  # noqa: F403
 from tests.testbed.contract.suite.patches import *  # noqa: F403

@@ -103,7 +103,7 @@ async def started(home: Cluster, wanted: Controller) -> Running:
     that ends before the cluster does: a part is killed when the thread that started it ends.
     """
     upstream = build.module_folder(wanted.name) / "config" / "default"
-    objects = wanted.choose(manifests.rendered(build.kubectl(), upstream))
+    objects = wanted.choose(manifests.of_part(upstream))
     seat = _seat(home, wanted.name)
     objects = webhooks.by_url(objects, seat.webhook, home.authority.ca.read_bytes())
     async with await client.Client.connect(home.kubeconfig) as api:

@@ -7,15 +7,19 @@ takes from it all but the parts that only make sense where the controller runs a
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Any
 
+import orjson
 import yaml
 
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
+from tests.testbed import build
 
 MANAGER = "muster-testbed"  # field manager of everything that the testbed applies
 IN_A_POD = {"Deployment", "Service", "Secret", "ConfigMap", "APIService"}
@@ -32,6 +36,31 @@ def rendered(kubectl: Path, folder: Path) -> list[JsonDict]:
     if done.returncode != 0:
         raise RuntimeError(f"kubectl kustomize {folder} ended with {done.returncode}: {done.stderr.strip()[:500]}")
     return [obj for obj in yaml.load_all(done.stdout, Loader=yaml.CSafeLoader) if obj]
+
+
+def of_part(folder: Path) -> list[JsonDict]:
+    """Return the objects of a kustomization in the folder of a built part, where they are cached.
+
+    The descriptions in CRDs are left out. They are most of the bytes that the API server would have to process.
+    """
+    cached = folder / "rendered.json"
+    if not cached.exists():
+        objects = [_undescribed(obj) if obj["kind"] == CRD else obj for obj in rendered(build.kubectl(), folder)]
+        temporary = cached.with_suffix(f".{os.getpid()}")
+        temporary.write_bytes(orjson.dumps(objects))
+        temporary.replace(cached)
+    loaded: list[JsonDict] = orjson.loads(cached.read_bytes())
+    return loaded
+
+
+def _undescribed(value: Any) -> Any:
+    if isinstance(value, list):
+        return list(map(_undescribed, value))
+    if not isinstance(value, dict):
+        return value
+    return {
+        key: _undescribed(inner) for key, inner in value.items() if key != "description" or not isinstance(inner, str)
+    }
 
 
 def of_kind(objects: Iterable[JsonDict], kinds: Iterable[str]) -> list[JsonDict]:

@@ -48,7 +48,7 @@ def start(name: str, home: controller.Cluster, *flags: str) -> process.Process:
 
 async def _install(home: controller.Cluster, name: str) -> None:
     project = PROJECTS[name]
-    objects = manifests.rendered(build.kubectl(), build.operators_program().parent / name / project.kustomization)
+    objects = manifests.of_part(build.operators_program().parent / name / project.kustomization)
     objects = [_without_pod_schemas(each) for each in objects if each["metadata"]["name"] not in project.without]
     async with await client.Client.connect(home.kubeconfig) as api:
         await controller.install(api, home, home.folder / name, objects)

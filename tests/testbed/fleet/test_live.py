@@ -1,11 +1,9 @@
 """One machine of every kind in a real API server: accepted as it is, Ready by kwok, given pods, and gone again."""
 
 import re
-from collections.abc import Iterator
 from typing import Any
 
 import orjson
-import pytest
 
 from scheduler.common.apiserver import client
 from scheduler.model.machine_models import catalog
@@ -13,18 +11,8 @@ from tests.bench.cluster import burst
 from tests.model import api_limits
 from tests.testbed import clusters, fixtures
 from tests.testbed.fleet import create, nodes, presets
-from tests.testbed.parts import kwok
 
 ALL = presets.Fleet("all", (tuple(presets.Rack(kind, 2) for kind in catalog.KINDS),))
-
-
-@pytest.fixture(scope="module")
-def simulated(kubernetes_version: str) -> Iterator[clusters.Cluster]:
-    """A cluster of its own: the session's clusters shall have no simulated nodes."""
-    fixtures.require(real_nodes=False)
-    with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as made:
-        kwok.start(made)
-        yield made
 
 
 def plain(value: Any) -> Any:
@@ -36,6 +24,7 @@ def plain(value: Any) -> Any:
     return api_limits.value(value) if isinstance(value, str) and re.fullmatch(r"\d+([KMG]i|[kMG])?", value) else value
 
 
+@fixtures.NEWEST_ONLY
 async def test_a_fleet_is_kept_as_sent_takes_pods_and_goes(simulated: clusters.Cluster) -> None:
     minor = simulated.kubernetes.minor
     async with await client.Client.connect(simulated.kubeconfig) as api:
