@@ -12,12 +12,16 @@ from scheduler.messages import refusal_messages
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import stored
 
-FIRST, SECOND = (release / "decisions" for release in stored.RELEASES[:2])
-WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE}
-LOGS = [pytest.param(folder, term, id=term) for folder in WRITERS for term in journals.terms(folder)]
+FIRST, SECOND, THIRD = (release / "decisions" for release in stored.RELEASES)
+WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE, THIRD: "0.2.0"}
+LOGS = [
+    pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
+    for folder in WRITERS
+    for term in journals.terms(folder)
+]
 
 
-@pytest.mark.parametrize(("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7))])
+@pytest.mark.parametrize(("folder", "kinds"), [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8))])
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
     entries = [entry for term in journals.terms(folder) for entry in logs.open_log(folder, term).entries()]
     decided = {decision.kind for entry in entries for decision in entry.decisions}
@@ -56,6 +60,12 @@ CHANGED = {
 def test_the_second_release_started_and_evicted_as_today_s_rules_do(term: str) -> None:
     replayed = replays.replay(SECOND, term)
     assert replayed.starts > 0 and replayed.differences == CHANGED.get(term, ())
+
+
+@pytest.mark.parametrize("term", journals.terms(THIRD))
+def test_the_events_of_the_third_release_give_the_same_decisions(term: str) -> None:
+    replayed = replays.replay(THIRD, term)
+    assert replayed.starts > 0 and replayed.differences == ()
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

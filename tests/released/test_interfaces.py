@@ -1,7 +1,10 @@
 """Command lines, routes, metrics, annotations, Event reasons, custom resources and chart values that people use."""
 
 import ast
+import functools
+import importlib
 import json
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,7 +25,7 @@ from muster_gateway.workers import operations
 from scheduler.model import names
 from scheduler.writer import kubernetes_events
 from tests.manual import registries
-from tests.released import schemas, stored
+from tests.released import public_names, schemas, stored
 from tests.support import live
 from tests.testbed.machine import ports
 
@@ -74,21 +77,30 @@ def test_every_command_takes_the_options_that_it_took(release: Path) -> None:
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_annotations_labels_and_event_reasons_are_called_as_they_were(release: Path) -> None:
-    """The other reason codes are values of enumerations, which `test_public_names` holds."""
+    """The constants that hold the keys were public before 0.2.0. Since then, only their values are."""
     was = stored.load("names.json", release)
-    assert list(stored.differences(names, was["constants"])) == []
+    assert list(stored.differences(names, was.get("constants", {}))) == []
+    if "values" in was:
+        modules = map(importlib.import_module, public_names.modules())
+        values = {value for module in modules for value in vars(module).values() if isinstance(value, str)}
+        assert set(was["values"]) - values == set()
     for path, key in was.get("keys", {}).items():
         assert resolve_name(":".join(path.rsplit(".", 1))) == key, path
     reasons = [list(reason.value) for reason in kubernetes_events.Reason]
     assert [reason for reason in was["reasons"] if reason not in reasons] == []
 
 
+@functools.cache
+def literals(package: str) -> set[object]:
+    """Return the literals in the source of a package."""
+    trees = (ast.parse(path.read_bytes()) for path in (DEPLOY.parent / package).rglob("*.py"))
+    return {node.value for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant)}
+
+
 @stored.having("reasons.json")
-def test_the_driver_and_the_gateway_have_their_reason_codes(release: Path) -> None:
+def test_the_programs_have_their_reason_codes(release: Path) -> None:
     for package, codes in stored.load("reasons.json", release).items():
-        trees = (ast.parse(path.read_bytes()) for path in (DEPLOY.parent / package).rglob("*.py"))
-        texts = {node.value for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant)}
-        assert codes and [code for code in codes if code not in texts] == []
+        assert codes and [code for code in codes if code not in literals(package)] == []
 
 
 async def test_the_routes_of_the_scheduler_answer(release: Path, tmp_path: Path) -> None:
@@ -147,7 +159,9 @@ def custom_resources(*files: Path) -> dict[str, schemas.Outline]:
 
 
 def test_custom_resources_take_the_fields_that_they_took(release: Path) -> None:
-    now = custom_resources(DEPLOY / "scheduler/crd.yaml", DEPLOY / "gateway/approvals.yaml")
+    now = custom_resources(
+        DEPLOY / "scheduler/crd.yaml", DEPLOY / "scheduler/document-crds.yaml", DEPLOY / "gateway/approvals.yaml"
+    )
     were = custom_resources(release / "manifests.yaml")
     assert "gangplacements.muster.dev/v1alpha1" in were
     assert [name + problem for name, was in were.items() for problem in schemas.narrowed(now[name], was)] == []
@@ -158,6 +172,14 @@ def test_the_chart_takes_the_values_that_it_took(release: Path) -> None:
     was, schema = stored.load("chart.json", release), json.loads((DEPLOY / "chart/values.schema.json").read_text())
     assert list(schemas.narrowed(schemas.outline(schema), was["values"])) == []
     jsonschema.validate(was["defaults"], schema)
+
+
+@stored.having("config_maps.json")
+def test_the_chart_keeps_its_config_maps(release: Path) -> None:
+    """An upgrade would delete one that the chart no longer has, with its data."""
+    text = "".join(path.read_text() for path in (DEPLOY / "chart/templates").rglob("*.yaml"))
+    now = re.findall(r"kind: ConfigMap\nmetadata:\n  name: (\S+)", text)
+    assert set(stored.load("config_maps.json", release)["names"]) - set(now) == set()
 
 
 def outline(document: dict[str, Any]) -> dict[str, Any]:

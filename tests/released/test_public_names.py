@@ -29,7 +29,7 @@ def test_what_a_release_offered_is_there_and_is_used_the_same_way(release: Path,
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         problems = [problem for name, was in modules.items() for problem in missing(name, was)]
-    if release != stored.RELEASES[-1]:  # f5088670 put fields between those of 0.1.0; where they disagree, it holds
+    if release == stored.RELEASES[0]:  # f5088670 put fields between those of 0.1.0; where they disagree, it holds
         problems = [problem for problem in problems if not isinstance(problem, Reordered)]
     assert not problems, "\n".join(problems)
 

@@ -41,7 +41,8 @@ def decisions(folder: Path) -> list[dict[str, Any]]:
 
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
-    monkeypatch.setattr(price_tables, "FABRIC_PRESSURE", 0)  # the one intended change: no release spared NVL72 trays
+    if release in stored.RELEASES[:2]:  # the one intended change: they did not spare NVL72 trays
+        monkeypatch.setattr(price_tables, "FABRIC_PRESSURE", 0)
     files = {"--fleet": "fleet.yaml", "--quota": "quotas.yaml", "--faults": "faults.yaml"}
     documents = [f"{option}={release / 'documents' / name}" for option, name in files.items()]
     before, out = release / "simulator/replay", tmp_path / "out"

@@ -86,10 +86,11 @@ def write_reasons(out: Path) -> None:
     """Write the reason codes that the manual lists."""
     scheduler_events, _, driver_events = page("events").partition("\n## Driver\n")
     heading = re.compile(r"^### (\w+)", re.M)
+    refusals = re.findall(r"^\| ([^|]+) \|", page("gateway-identity").partition("## Reasons for a 401")[2], re.M)
     codes = {
         "scheduler": heading.findall(page("reasons") + scheduler_events),
         "dra_driver": heading.findall(driver_events),
-        "muster_gateway": re.findall(r"`([a-z-]+)`", page("gateway-identity").partition("## Reasons for a 401")[2]),
+        "muster_gateway": re.findall(r"`([a-z-]+)`", " ".join(refusals)),
     }
     earlier.put_json(out / "reasons.json", {package: sorted(set(some)) for package, some in codes.items()})
 

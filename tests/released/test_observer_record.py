@@ -1,0 +1,62 @@
+"""The record of a released observer can be read and continued, and is served where it was."""
+
+import asyncio
+import json
+import shutil
+from pathlib import Path
+
+import aiohttp
+import msgspec
+
+from scheduler.observer import observer_config, observers, record_folder
+from simulator.observed import histories
+from tests.observer import clusters
+from tests.released import stored
+from tests.support import live
+from tests.testbed.machine import ports
+
+pytestmark = stored.having("observer")
+LIMIT_BYTES = 1 << 20
+
+
+def test_the_volume_and_its_export_have_the_same_history(release: Path, tmp_path: Path) -> None:
+    was = stored.load("observer/read.json", release)
+    record = record_folder.RecordFolder(shutil.copytree(release / "observer/volume", tmp_path / "volume"), LIMIT_BYTES)
+    state, written = json.loads(msgspec.json.encode(record.state)), stored.load("observer/volume/state.json", release)
+    assert set(state["finished_pods"]) == set(written.pop("finished_pods"))
+    assert list(stored.differences(state, written)) == []
+    exported = histories.read({path.name: path.read_bytes() for path in release.glob("observer/export/*")})
+    assert list(stored.differences(exported, was["history"])) == []
+    assert [len(node.gpus) for node in exported.fleet.nodes()] == [8] * 4
+    assert exported.jobs == histories.read(record.export()).jobs
+
+
+def test_the_observer_continues_the_record(release: Path, tmp_path: Path) -> None:
+    was = stored.load("observer/read.json", release)
+    cluster = clusters.Cluster(shutil.copytree(release / "observer/volume", tmp_path / "volume"), racks={})
+    for plural, item in was["objects"]:
+        cluster.put(plural, item)
+    assert list(map(list, cluster.at(4500).start().jobs())) == was["jobs"]
+    jobs = cluster.at(4600).finish("admitted-0", "admitted-1").at(4700).jobs()
+    assert [job[1:] for job in jobs if "admitted" in job[0]] == [("ended", 4000, 4100, 4103, 4600)]
+
+
+async def test_the_routes_of_the_observer_answer(release: Path, tmp_path: Path) -> None:
+    routes = stored.load("observer/read.json", release)["routes"]
+    port = dict(zip(routes, ports.free(2), strict=True))
+    config = observer_config.Config(
+        folder=str(tmp_path), host="127.0.0.1", health_port=port["health"], record_port=port["record"]
+    )
+    record = record_folder.RecordFolder(tmp_path, LIMIT_BYTES)
+
+    async def is_recording() -> bool:
+        return bool(record.state.observed)
+
+    async with live.cluster(tmp_path, "") as home, asyncio.TaskGroup() as group, aiohttp.ClientSession() as web:
+        running = group.create_task(observers.Observer(config, home.api, record).run())
+        await home.until(is_recording)
+        for server, paths in routes.items():
+            for path in paths:
+                async with web.get(f"http://127.0.0.1:{port[server]}{path}") as answer:
+                    assert answer.status == 200, path
+        running.cancel()
