@@ -1,7 +1,7 @@
-"""The two commits that were released as 0.1.0, from the project's history: their files, and their programs as one image.
+"""The released commits, from the project's history: their files, and their programs as one image.
 
-The first had no recipe for the scheduler's image; this one follows what it had for the driver's. The second uses it too,
-because its own recipe takes several times as long.
+The first had no recipe for the scheduler's image; this one follows what it had for the driver's. The later ones use it too,
+because their own recipe takes several times as long.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from pathlib import Path
 from tests.installation_on_nodes import images
 from tests.testbed import build
 
-FIRST, SECOND = "119687d", "f5088670"
-IMAGE = "localhost/muster-released:0.1.0"
+FIRST, SECOND, THIRD = "119687d", "f5088670", "c3e72acf"
+VERSIONS = {FIRST: "0.1.0", SECOND: "0.1.0", THIRD: "0.2.0"}
+"""The tags of the images that their manifests and charts name."""
+IMAGE = "localhost/muster-released:former"
 RECIPE = f"""FROM {images.BASE}
 COPY requirements /src/requirements
 ENV PATH=/opt/muster/bin:/usr/sbin:/usr/bin:/sbin:/bin PYTHONDONTWRITEBYTECODE=1
@@ -33,8 +35,8 @@ RUN echo 'import _ssl; _ssl.VERIFY_X509_STRICT = 0' \\
 PIP = "pip install --no-cache-dir --require-hashes"
 INSTALL = {
     FIRST: f"{PIP} -r requirements/driver.txt -r requirements/scheduler.txt",
-    # Its two lock files have different versions of protobuf.
-    SECOND: f"{PIP} -r requirements/driver.txt && {PIP} -r requirements/scheduler.txt",
+    # Their two lock files have different versions of protobuf.
+    **dict.fromkeys((SECOND, THIRD), f"{PIP} -r requirements/driver.txt && {PIP} -r requirements/scheduler.txt"),
 }
 
 

@@ -1,4 +1,4 @@
-"""From both released commits, each installed as its own manual says, to the chart of today and back.
+"""From each released commit, installed as its own manual says, to the chart of today and back.
 
 The commands are those of docs/guides/upgrade.md. Gangs run meanwhile: some on real kubelets, where each driver takes over
 the devices of the one before, the others on simulated nodes. Further gangs wait, and must start in their order. Their names
@@ -34,7 +34,12 @@ pytestmark = [
 ]
 
 GUIDE = "docs/guides/upgrade.md"
-FORMER, NEW = "0.1.0", TAGS[1]
+INSTALLATIONS = {
+    former_release.SECOND: ("README.md", "Install it"),
+    former_release.THIRD: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+}
+"""The page and the section in which each release with a chart shows how to install it."""
+NEW = TAGS[1]
 ON_REAL, ELSEWHERE = 4, 46
 REAL = {"muster.dev/testbed": "real"}
 
@@ -46,7 +51,7 @@ def fetch(site: Site, commit: str, folder: Path, registry: str) -> None:
     former_release.unpack(commit, folder)
     with images.with_sources():
         archive = site.outside.submit(former_release.archive, commit, folder, say).result()
-    images.load(site.home, archive, tuple(f"{registry}/{name}:{FORMER}" for name in PROGRAMS))
+    images.load(site.home, archive, tuple(f"{registry}/{name}:{former_release.VERSIONS[commit]}" for name in PROGRAMS))
 
 
 def apply_manifests(home: clusters.Cluster, release: Path) -> None:
@@ -75,18 +80,21 @@ def apply_manifests(home: clusters.Cluster, release: Path) -> None:
 
 
 @pytest.fixture
-def second(site: Site, fleet: presets.Fleet, tmp_path: Path) -> Iterator[waiting_gangs.Queue]:
-    """The second release, installed by its README, with running and waiting gangs."""
+def with_chart(commit: str, site: Site, fleet: presets.Fleet, tmp_path: Path) -> Iterator[waiting_gangs.Queue]:
+    """A release that has a chart, installed by its own manual, with running and waiting gangs."""
     home, began = site.home, time.monotonic()
-    fetch(site, former_release.SECOND, tmp_path, site.registry)
-    _, install, first_gang, _ = manuals.commands(str(tmp_path / "README.md"), "Install it")
+    fetch(site, commit, tmp_path, site.registry)
+    page, title = INSTALLATIONS[commit]
+    _, install, first_gang, _ = manuals.commands(str(tmp_path / page), title)
     try:
         manuals.run(f"{manuals.filled(install, {'REGISTRY': site.registry})} --wait && {first_gang}", home, tmp_path)
         gangs.start(home, live.template("one", 1), *(gangs.job(name, selector=REAL) for name in ("stays", "ends")))
-        gangs.until("three gangs run", lambda: len(running(home)) == 3 * gangs.PODS)
+        gangs.until(
+            "three gangs run", lambda: all(gangs.running(home, name) for name in ("first-gang", "stays", "ends"))
+        )
         queue = waiting_gangs.Queue.on_a_free_node(home, fleet)
         queue.join("walnut", "spruce", "alder")
-        say(f"{time.monotonic() - began:6.1f} s  until commit {former_release.SECOND} runs its gangs")
+        say(f"{time.monotonic() - began:6.1f} s  until commit {commit} runs its gangs")
         yield queue
     finally:
         installations.remove_muster(home)
@@ -142,8 +150,11 @@ def replace_gang(home: clusters.Cluster, ending: str, starting: str) -> None:
     )
 
 
-async def test_gangs_outlive_helm_upgrade_and_rollback(second: waiting_gangs.Queue, site: Site) -> None:
-    home, queue = site.home, second
+@pytest.mark.parametrize("commit", [former_release.SECOND, pytest.param(former_release.THIRD, marks=pytest.mark.proof)])
+async def test_gangs_outlive_helm_upgrade_and_rollback(
+    commit: str, with_chart: waiting_gangs.Queue, site: Site
+) -> None:
+    home, queue = site.home, with_chart
     async with unharmed(home, "helm upgrade, while a gang comes"):
         upgrade = asyncio.create_task(follow(site, "Upgrade a Helm release", NEW))
         await asyncio.to_thread(gangs.until, "the upgrade has begun", lambda: upgrade.done() or NEW in gangs.tags(home))
@@ -155,7 +166,7 @@ async def test_gangs_outlive_helm_upgrade_and_rollback(second: waiting_gangs.Que
     replace_gang(home, "ends", "upgraded")
 
     async with unharmed(home, "helm rollback"):
-        await follow(site, "Roll back", FORMER)
+        await follow(site, "Roll back", former_release.VERSIONS[commit])
     replace_gang(home, "upgraded", "back")  # first: a gang whose write fails while Muster settles is overtaken
     queue.advance()
     queue.advance()
@@ -173,7 +184,7 @@ async def test_fifty_gangs_outlive_every_change_of_muster(
     replace_gang(home, "real0", "upgraded")
 
     async with unharmed(home, "back to the manifests"):
-        await follow(site, "Roll back to the manifests", FORMER, tmp_path)
+        await follow(site, "Roll back to the manifests", former_release.VERSIONS[former_release.FIRST], tmp_path)
         home.kubectl("-n", SPACE, "rollout", "status", "daemonset", "muster-dra-driver")
     replace_gang(home, "upgraded", "back")
     queue.check()  # this release keeps no order through a restart
