@@ -1,1 +1,1 @@
-"""What several of Muster's programs share. Nothing here knows of gangs or devices."""
+"""Code shared by several of Muster's programs. Nothing here depends on gangs or devices."""

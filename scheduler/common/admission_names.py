@@ -1,4 +1,4 @@
-"""Names of the objects by which the API server asks Muster about pods: who makes them and who removes them read them here."""
+"""Names of Muster's admission policies and webhook configurations, shared by installation and removal."""
 
 PLACEMENT = "muster-placement"
 """The scheduler's admission policy."""
@@ -6,6 +6,6 @@ PLACEMENT = "muster-placement"
 POOLS, REQUIREMENTS, APPROVALS = "muster-serving-pools", "muster-gateway-requirements", "muster-gateway-approvals"
 """The gateway's policies and webhook configurations.
 
-The API server calls webhooks by the order of these names. That of the scheduler, ``muster-scheduler``, has to come first: it
-gives all pods of a gang one decision id, and an id that is there stays.
+The API server calls webhooks in name order. `muster-scheduler` must sort first, because it gives all pods of a gang the
+same decision id, and later webhooks preserve an existing id.
 """

@@ -1,17 +1,17 @@
-"""Input that was refused: one message that says file, line, field, what was found and what to do."""
+"""The exception for invalid user input. Its message gives the file, line, field, value and remedy."""
 
 
 class BadInput(ValueError):
-    """A fault of the input.
+    """Invalid user input, with its location.
 
     Attributes
     ----------
     file : str
-        As the user named it.
+        The path as the user gave it.
     line : int
-        1-based; 0 when the whole file is meant.
+        1-based, or 0 for the whole file.
     field, value, remedy : str
-        "" where they do not apply.
+        "" if not applicable.
     """
 
     def __init__(

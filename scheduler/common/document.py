@@ -16,7 +16,7 @@ from scheduler.common import bad_input
 
 MAX_BYTES = 64 << 20
 MAX_VALUES = 1_000_000
-"""Values of one document, aliases expanded: a document of nested aliases grows without bound."""
+"""The maximum number of values in a document after alias expansion, which guards against YAML bombs."""
 
 MAX_DEPTH = 64
 
@@ -32,23 +32,17 @@ MESSAGES = {
     "extra_forbidden": "unknown field",
     "missing": "this field is missing",
 }
-"""Our words for pydantic's."""
+"""Replacement messages by pydantic error type."""
 
 SERVER_METADATA = frozenset(
     ("labels", "annotations", "finalizers", "ownerReferences", "managedFields", "namespace", "generateName")
 ) | {"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"}
-"""Fields of `metadata` that are the API server's concern, and mean nothing to a reader."""
+"""Fields of `metadata` that only matter to the API server, and are dropped before validation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A document as plain values, with the line of each.
-
-    Attributes
-    ----------
-    lines : mapping of place to line
-        A place is the path of keys and indices from the top.
-    """
+    """A parsed YAML document. `lines` maps each value's path of keys and indices (a `Place`) to its line number."""
 
     file: str
     value: Any
@@ -56,29 +50,23 @@ class Document:
     error: type[bad_input.BadInput]
 
     def line(self, place: Place) -> int:
-        """Return the line of a value, or of the nearest one around it."""
+        """Return the line number of the value at the path `place`, or of its nearest existing ancestor."""
         while place and place not in self.lines:
             place = place[:-1]
         return self.lines.get(place, 1)
 
     def fault(self, place: Place, problem: str, value: object = "", remedy: str = "") -> bad_input.BadInput:
-        """Return the error that a value deserves."""
+        """Build the error for the value at the path `place`, with its file, line and field name."""
         return self.error(
             problem, file=self.file, line=self.line(place), field=spell(place), value=str(value), remedy=remedy
         )
 
     def check(self, model: type[Model]) -> Model:
-        """Return the document as a model.
-
-        Raises
-        ------
-        BadInput
-            The first value that the model refuses.
-        """
+        """Validate the document against `model` and return the instance. Raises `BadInput` for the first error."""
         try:
             return model.model_validate(self.value)
         except pydantic.ValidationError as error:
-            # A misspelt field is also a missing one; the name that is there says more than the one that is not.
+            # A misspelt field is both unknown and missing. Reporting the unknown name helps more.
             first = min(error.errors(), key=lambda fault: fault["type"] != "extra_forbidden")
             place = self._known(tuple(first["loc"]), first["type"] == "missing")
             words = MESSAGES.get(first["type"], first["msg"].removeprefix("Value error, ").replace("Input", "it"))
@@ -86,7 +74,7 @@ class Document:
             raise self.fault(place, words, value) from error
 
     def _known(self, place: Place, missing: bool) -> Place:
-        """Drop what pydantic puts into a path for unions: parts that are no keys of the document."""
+        """Strip from a pydantic error path the union member names, which are not keys of the document."""
         kept: Place = ()
         for number, part in enumerate(place):
             if (*kept, part) in self.lines or (missing and number == len(place) - 1):
@@ -145,12 +133,12 @@ def parse_objects(file: str, text: str, error: type[bad_input.BadInput]) -> list
 
 
 def of(name: str, value: Any, error: type[bad_input.BadInput]) -> Document:
-    """Return the document of an object that is in no file; its errors begin with `name` and have no line."""
+    """Wrap an in-memory object as a `Document`. Its errors begin with `name` and have no line number."""
     return Document(name, value, dict.fromkeys(_places(value, ()), 0), error)
 
 
 def as_written(source: Document) -> Document:
-    """Return an object without what ``kubectl get`` adds to it, and without labels and annotations."""
+    """Return the document without `status`, labels, annotations and the other `SERVER_METADATA` fields."""
     if not isinstance(source.value, dict):
         return source
     value = {key: part for key, part in source.value.items() if key != "status"}
@@ -167,7 +155,7 @@ def _places(value: Any, place: Place) -> Iterator[Place]:
 
 
 def _items(source: Document) -> list[Document]:
-    """Return the items of a list of objects, or the one object."""
+    """Split a Kubernetes List into one document per item. Any other non-empty document is returned alone."""
     top = source.value
     if not (isinstance(top, dict) and str(top.get("kind")).endswith("List") and isinstance(top.get("items"), list)):
         return [] if top is None else [source]
@@ -209,9 +197,9 @@ def _parse(file: str, text: str, error: type[bad_input.BadInput], several: bool)
 
 
 def too_deep(text: str, kind: Any, most: int) -> int:
-    """Return the line in which the nesting exceeds `most` levels, 0 if it does not.
+    """Return the line at which YAML nesting exceeds `most` levels, or 0 if it never does.
 
-    Looked at before the document is composed: that recurses in C, and a deep enough document ends the process.
+    Call this before composing the document, which recurses in C and can crash the process.
     """
     depth = 0
     for event in yaml.parse(text, kind):
@@ -222,10 +210,8 @@ def too_deep(text: str, kind: Any, most: int) -> int:
 
 
 def spell(place: Place) -> str:
-    """Write a place as people read it.
+    """Format a path of keys and indices as a field name.
 
-    Examples
-    --------
     >>> spell(("spec", "domains", 0, "name"))
     'spec.domains[0].name'
     """
@@ -241,7 +227,7 @@ class _Reader:
         self.lines: dict[Place, int] = {}
 
     def value(self, node: yaml.Node, place: Place) -> Any:
-        """Return the value of a node."""
+        """Convert a YAML node to Python values recursively, recording line numbers and enforcing size limits."""
         line = node.start_mark.line + 1
         self.lines.setdefault(place, line)
         if len(place) > MAX_DEPTH or len(self.lines) > MAX_VALUES:

@@ -11,7 +11,7 @@ from collections import Counter
 VARIABLE = "MUSTER_FAULT_POINT"
 
 POINTS = (
-    # A start, or a refill; lone pods have no record.
+    # Starting a gang or replacing its missing pods. Standalone pods have no GangPlacement.
     "record-written",
     "status-written",
     "claim-protected",
@@ -21,7 +21,7 @@ POINTS = (
     "claim-taken-back",
     "claim-unprotected",
     "record-cleared",
-    # What waits, and what has ended.
+    # Waiting and finished gangs.
     "state-recorded",
     "record-deleted",
     "gate-dropped",
@@ -34,13 +34,13 @@ POINTS = (
     "check-activated",
     "check-answered",
 )
-"""Of the scheduler: after each kind of write that it does, Events and the Lease left out."""
+"""The scheduler's fault points: one after each kind of API write, except Events and the Lease."""
 
 _reached: Counter[str] = Counter()
 
 
 def reach(name: str) -> None:
-    """Die here if the environment says so."""
+    """Kill this process with SIGKILL if `MUSTER_FAULT_POINT` selects this occurrence of the fault point `name`."""
     wanted = os.environ.get(VARIABLE)
     if not wanted:
         return

@@ -11,9 +11,9 @@ from pathlib import Path
 
 
 def make_folder(folder: Path) -> None:
-    """Make a folder, and those above it, that only the user of the process can read.
+    """Durably create a directory and its missing parents with mode 0700.
 
-    The names of folders that were there are written to the disk too: who made them may have died before that.
+    The parent is fsynced even if the directory exists, because its creator may have crashed before doing so.
     """
     if not folder.parent.is_dir():
         make_folder(folder.parent)
@@ -22,7 +22,7 @@ def make_folder(folder: Path) -> None:
 
 
 def replace(path: Path, data: bytes) -> None:
-    """Write a file and its name to the disk; its folder is there."""
+    """Replace a file atomically and durably. Its directory must exist."""
     replacement = Replacement()
     replacement.write(path, data)
     replacement.finish()
@@ -30,17 +30,17 @@ def replace(path: Path, data: bytes) -> None:
 
 @dataclass(slots=True)
 class Replacement:
-    """Files that are written together: the first flush takes the data of all along, so a hundred cost little more than one."""
+    """Durably replaces a batch of files, each atomically. They share a disk flush, so 100 cost little more than one."""
 
-    _written: dict[Path, Path] = field(default_factory=dict)  # by name, where the contents are until the end
+    _written: dict[Path, Path] = field(default_factory=dict)  # final path to temporary path
 
     def write(self, path: Path, data: bytes) -> None:
-        """Write the contents of a file; it has its name after `finish`."""
+        """Write `data` to a temporary file, which `finish` renames to `path`."""
         fresh = self._written[path] = path.with_name(f".{path.name}.new")
         write(fresh, data)
 
     def finish(self) -> None:
-        """Write all contents to the disk, and then the names."""
+        """Fsync the temporary files, rename them into place, and fsync their directories."""
         for fresh in self._written.values() if len(self._written) > 1 else ():
             _begin_writeback(fresh)
         for fresh in self._written.values():
@@ -52,7 +52,7 @@ class Replacement:
 
 
 def write(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = False) -> None:
-    """Write a file in place; for a temporary one that is renamed afterwards."""
+    """Write a file non-atomically, with fsync if `durable`. Meant for temporary files that are renamed later."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
     try:
         write_all(descriptor, data)
@@ -63,14 +63,14 @@ def write(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = False) 
 
 
 def write_all(descriptor: int, data: bytes) -> None:
-    """Write all bytes, in as many calls as the system wants."""
+    """Write all of `data`, continuing after short writes."""
     view = memoryview(data)
     while view:
         view = view[os.write(descriptor, view) :]
 
 
 def sync_folder(folder: Path) -> None:
-    """Write the names in a folder to the disk."""
+    """Fsync a directory, so that its entries survive a crash."""
     _sync(folder, os.O_RDONLY | os.O_DIRECTORY)
 
 

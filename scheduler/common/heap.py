@@ -1,6 +1,6 @@
-"""Keeps garbage collections short, and returns free memory to the system.
+"""Keep garbage collections short, and return free memory to the system.
 
-A full collection walks over all objects, and nothing is answered meanwhile: with 5,000 nodes for half a second.
+A full collection scans all objects and blocks the process, for half a second with 5,000 nodes.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ THRESHOLDS = (10_000, 10, 2)
 """With Python's 700, most young objects that a collection walks over are decoded JSON that is about to be freed anyway."""
 
 RELEASE_S = 30.0
-"""Between two times that free memory is returned."""
+"""The interval at which free memory is returned to the system."""
 
 SHORT_S = 0.05
 """A full collection of this length runs every `RELEASE_S`. One that takes n times as long waits n² times as long."""
@@ -26,14 +26,17 @@ def collect_seldom() -> None:
 
 
 def settle() -> None:
-    """Take all but garbage out of the collector's sight; what an earlier call took out is looked at again."""
+    """Collect all garbage, including previously frozen objects, and freeze the survivors so that the GC skips them."""
     gc.unfreeze()
     gc.collect()
     gc.freeze()
 
 
 def freeze() -> None:
-    """Do as `settle` without a collection, which takes seconds in a full cluster; garbage stays until the next `settle`."""
+    """Exempt all current objects from garbage collection, without collecting first.
+
+    A collection takes seconds in a full cluster. Frozen garbage stays until the next `settle`.
+    """
     gc.freeze()
 
 
@@ -53,10 +56,10 @@ def _malloc_trim() -> Callable[[ctypes.c_size_t], int] | None:
 
 
 async def release_regularly() -> None:
-    """Collect garbage and trim the heap until cancelled.
+    """Periodically collect garbage and trim the heap, until cancelled.
 
-    Python collects when objects have become more. Where as many go as come, cycles such as cancelled tasks would pile up
-    for many minutes, and its allocator keeps most of the memory that it has once had.
+    Python collects only when the object count grows. In a steady state, cycles such as cancelled tasks would pile up
+    for many minutes, and the allocator rarely returns memory.
     """
     due = 0.0
     while True:

@@ -1,4 +1,4 @@
-"""A group of commands whose modules are imported when they are called: help stays quick though some are heavy to import."""
+"""A click group that imports a command's module only when it is invoked, which keeps `--help` fast."""
 
 import importlib
 from collections.abc import Mapping
@@ -8,21 +8,21 @@ import click
 
 
 class LazyCommands(click.Group):
-    """Commands by name; a subclass says where they are.
+    """Base class for a click group whose commands are imported on demand.
 
     Attributes
     ----------
     package : str
-        In which the modules are.
+        The package that contains the commands' modules.
     modules : mapping of str to (str, str)
-        Of each command the module, whose ``command`` it is, and a sentence.
+        For each command name, the module that defines `command`, and a one-line help text.
     """
 
     package: ClassVar[str]
     modules: ClassVar[Mapping[str, tuple[str, str]]]
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the names in the order of the manual."""
+        """Return the command names in declaration order."""
         return list(self.modules)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:

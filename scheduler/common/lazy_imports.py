@@ -21,7 +21,7 @@ _LOCK = threading.RLock()
 
 
 class _Deferred(ModuleType):
-    """Imports a module at the first use, and then replaces itself with it in the file that named it."""
+    """A module proxy that imports on first use, and then replaces itself in the importer's globals."""
 
     def __init__(self, name: str, importer: dict[str, Any], submodules: Sequence[str] = ()) -> None:
         super().__init__(name)

@@ -15,7 +15,7 @@ with lazy_imports.deferred():
     import yaml
 
 MAX_FILE = 1024 * 1024
-"""Bytes of a settings file."""
+"""The maximum size of a settings file, in bytes."""
 
 Model = TypeVar("Model", bound=pydantic.BaseModel)
 
@@ -23,12 +23,10 @@ Model = TypeVar("Model", bound=pydantic.BaseModel)
 def options(
     model: type[pydantic.BaseModel], command: Callable[..., Any], files: Collection[str] = ()
 ) -> Callable[..., Any]:
-    """Give a command an option for each field of a model, and ``--config`` for a file with defaults.
+    """Add an option to `command` for each field of `model`, and `--config` for a file with defaults.
 
-    Parameters
-    ----------
-    files : collection of str
-        Fields that name files. In the settings file their paths count from its folder, or else from the working directory.
+    `files` lists the fields that hold paths. In the settings file, such a path is relative to that file's directory if
+    it exists there, else to the working directory.
     """
     for name, field in reversed(model.model_fields.items()):
         choices = get_args(field.annotation) if get_origin(field.annotation) is Literal else ()
@@ -56,7 +54,7 @@ def options(
 
 
 def flag(name: str) -> str:
-    """Return the option of a field."""
+    """Convert a field name to its command-line flag."""
     return f"--{name.replace('_', '-')}"
 
 
@@ -76,7 +74,7 @@ def _sentence(problem: Any) -> str:
 def _take_defaults(
     model: type[pydantic.BaseModel], context: click.Context, path: Path | None, files: Collection[str]
 ) -> None:
-    """Take defaults from a YAML file."""
+    """Load a YAML settings file, if given, into the click context as option defaults."""
     if path is None:
         return
     if path.stat().st_size > MAX_FILE:

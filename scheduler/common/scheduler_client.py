@@ -1,4 +1,4 @@
-"""Asks the scheduler: through the API server's proxy, which needs no network path of its own, or at an address."""
+"""A client for the scheduler's HTTP API, through the API server's service proxy or at a direct address."""
 
 from __future__ import annotations
 
@@ -18,45 +18,47 @@ with lazy_imports.deferred():
     from scheduler.common.apiserver import access, client, credentials, errors, paths
 
 SERVICE = "muster-system/https:muster-scheduler:webhook"
-"""The port on which no client certificate is asked: the API server has none to show."""
+"""The default Service and port. This port requires no client certificate, since the service proxy has none."""
 
 TRIES = 5
-"""So often a scheduler is asked that can't answer just now."""
+"""The number of attempts while the scheduler is temporarily unavailable."""
 
 DRAWS = 20
-"""The proxy takes any replica at random; of two, the leader is missed so often in a row once in a million times."""
+"""Attempts to reach the leader. The proxy picks a random replica; with two, all miss once in a million times."""
 
 OF_THE_LEADER = ("/explain/capacity", "/explain/policy")
-"""Questions that no other replica can answer: it knows neither who waits nor how much of the quotas is used."""
+"""Routes that only the leader can serve, because standbys have neither the queue nor the quota usage."""
 
 PAUSE_S = 1.0
-"""A replica that begins to lead answers nothing for a moment."""
+"""The delay between retries. A new leader is briefly unavailable."""
 
 TIMEOUT_S = 30.0
 
 YAML = "application/yaml"
 
 READER = "muster-reader"
-"""Service account whose tokens open the answers, where the scheduler protects them: in the scheduler's namespace those about
-all gangs, in another one those that this account may see."""
+"""The service account whose tokens authenticate requests, if the scheduler requires that.
+
+The account in the scheduler's namespace may read all gangs. One in another namespace is limited by its permissions.
+"""
 
 TOKEN = "X-Muster-Token"
 TOKEN_S = 600
-"""The shortest life that the API server gives a token."""
+"""The shortest token lifetime that the API server allows."""
 
 Answer = dict[str, Any]
 
 
 class Unreachable(Exception):
-    """There is no scheduler to ask; the message says where it was looked for and what to do."""
+    """The scheduler cannot be reached. The message gives the location that was tried, and a remedy."""
 
 
 class NotNow(Unreachable):
-    """The scheduler is there, and asks to be asked again."""
+    """The scheduler responded with 503, so the request should be retried."""
 
 
 class Refused(Exception):
-    """The scheduler does not answer this question; the message is its own. `missing` for what is not there."""
+    """The scheduler rejected the request with this message. `missing` is true for a 404."""
 
     def __init__(self, message: str, missing: bool = False) -> None:
         super().__init__(message)
@@ -65,22 +67,20 @@ class Refused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """Where to look for the scheduler, and for the API server.
+    """How to reach the scheduler and the API server.
 
     Attributes
     ----------
     server : str
-        Address of the scheduler; "" for the way through the API server.
+        The scheduler's URL, or "" to use the API server's service proxy.
     ca : Path or None
-        Certificates to trust at that address; those of the system without.
+        The CA bundle for `server`, or None for the system's trust store.
     server_name : str
-        Name in its certificate where it is not that of the address.
+        The TLS server name, if it differs from the host in `server`.
     service : str
-        ``NAMESPACE/SCHEME:SERVICE:PORT``.
-    user : str
-        Whom to act as at the API server; "" for the kubeconfig's user.
-    groups : tuple of str
-        Groups of that user.
+        `NAMESPACE/SCHEME:SERVICE:PORT`.
+    user, groups : str, tuple of str
+        The user and groups to impersonate at the API server, if any.
     """
 
     kubeconfig: Path | None = None
@@ -93,12 +93,9 @@ class Location:
     groups: tuple[str, ...] = ()
 
     def prefix(self) -> str:
-        """Return the path of the scheduler below its server.
+        """Return the service proxy's URL path prefix, or "" for a direct connection.
 
-        Raises
-        ------
-        KubeconfigError
-            `service` is not of that form.
+        Raises `KubeconfigError` if `service` is malformed.
         """
         if self.server:
             return ""
@@ -110,12 +107,7 @@ class Location:
         return f"/api/v1/namespaces/{namespace}/services/{name}/proxy"
 
     async def api_server(self) -> access.Access:
-        """Return how to reach the API server.
-
-        Raises
-        ------
-        KubeconfigError, CredentialError
-        """
+        """Load the API server's connection settings, with impersonation. Raises `KubeconfigError` or `CredentialError`."""
         server = await access.find(self.kubeconfig, self.context)
         if self.groups and not self.user:
             raise access.KubeconfigError("--as-group: name the user too, by --as")
@@ -123,11 +115,9 @@ class Location:
         return replace(server, acting=tuple(acting)) if self.user else server
 
     async def access(self) -> access.Access:
-        """Return how to reach the server that is asked.
+        """Return connection settings for the scheduler's direct address if one is set, else for the API server.
 
-        Raises
-        ------
-        KubeconfigError, CredentialError
+        Raises `KubeconfigError` or `CredentialError`.
         """
         if not self.server:
             return await self.api_server()
@@ -140,29 +130,29 @@ class Location:
 
 @dataclass(frozen=True, slots=True)
 class Scheduler:
-    """A connection."""
+    """A connection to the scheduler's HTTP API."""
 
     api: client.Client
     where: Location
 
     async def ask(self, path: str, body: bytes | None = None, **params: str) -> Answer:
-        """Return an answer, the leader's where one of some tries reaches it.
+        """GET `path`, or POST `body` to it, and return the JSON response, retrying to reach the leader.
 
         Raises
         ------
         Unreachable
-            Also where only the leader can answer, and no try reaches it.
+            No replica responds, or the route needs the leader and only standbys respond.
         Refused
         """
         for _ in range(TRIES):
             answer = await self._any(path, body, params)
             if _leads(answer) or path not in OF_THE_LEADER:
                 return answer
-            self.api.added_headers["Connection"] = "close"  # the next one may reach another replica
+            self.api.added_headers["Connection"] = "close"  # a new connection may reach another replica
         raise Unreachable(f"{self._place()}: no reachable replica is the leader; retry in a few seconds")
 
     async def _any(self, path: str, body: bytes | None, params: Mapping[str, str]) -> Answer:
-        """Return the leader's answer, or after some tries that of a replica that stands by."""
+        """Repeat a request until the leader responds. Fall back to a standby's response when attempts run out."""
         answer: Answer = {}
         left = TRIES
         for _ in range(DRAWS):
@@ -197,7 +187,7 @@ class Scheduler:
         return answer
 
     async def _request(self, method: str, path: str, body: bytes | None, params: Mapping[str, str]) -> bytes:
-        """Ask, once more with a new token of the readers' account if the scheduler wants one, or the last has run out."""
+        """Send a request. If the scheduler responds with 401, retry once with a new `READER` service account token."""
         try:
             return await self.api.request(method, path, body, YAML, params)
         except errors.ApiError as error:
@@ -207,12 +197,9 @@ class Scheduler:
         return await self.api.request(method, path, body, YAML, params)
 
     async def _token(self) -> str:
-        """Return a token of the readers' account.
+        """Create a `READER` service account token in the scheduler's namespace or, if forbidden, the user's namespace.
 
-        Raises
-        ------
-        Unreachable
-            This user may not have one, or there is no API server to ask.
+        Raises `Unreachable` if no token can be created.
         """
         try:
             async with api_server(self.where) as api:
@@ -229,7 +216,7 @@ class Scheduler:
             raise Unreachable(f"{self._place()} requires a token: {error}; ask for {right}") from error
 
     def _explained(self, error: errors.ApiError) -> Unreachable | Refused:
-        """Return the error with its remedy: the scheduler, the API server or a proxy between them may have answered."""
+        """Convert an HTTP error from the scheduler, the API server or a proxy into a user-facing exception."""
         own = _of_muster(error)
         if own and error.status != 503:
             return Refused(error.message, error.missing)
@@ -253,7 +240,7 @@ class Scheduler:
 
 
 async def _new_token(api: client.Client, space: str) -> str:
-    """Return a token of the readers' account of a namespace."""
+    """Create a short-lived token for the `READER` service account in the namespace `space`."""
     wanted = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"expirationSeconds": TOKEN_S}}
     made = await api.create(paths.of("v1", "serviceaccounts", space, READER, "token"), wanted)
     token: str = made["status"]["token"]
@@ -266,13 +253,13 @@ def _leads(answer: Answer) -> bool:
 
 
 def _of_muster(error: errors.ApiError) -> bool:
-    """Return whether the scheduler itself says so, and not the API server or a proxy on the way."""
+    """Return whether the error came from the scheduler itself, rather than the API server or a proxy."""
     return isinstance(error.details, dict) and "type" in error.details
 
 
 @contextlib.asynccontextmanager
 async def scheduler(where: Location) -> AsyncIterator[Scheduler]:
-    """Connect."""
+    """Open a connection to the scheduler."""
     async with client.Client(await where.access(), TIMEOUT_S, "kubectl-muster") as api:
         yield Scheduler(api, where)
 

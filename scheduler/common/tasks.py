@@ -15,7 +15,7 @@ async def wait_for_event(event: asyncio.Event, timeout_s: float | None) -> bool:
 
 
 async def run_until_stopped(work: Awaitable[None]) -> None:
-    """Run until SIGTERM or SIGINT, which are no errors."""
+    """Run `work` to completion, or cancel it and return normally on SIGTERM or SIGINT."""
     task = asyncio.ensure_future(work)
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)

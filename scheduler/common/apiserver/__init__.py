@@ -1,11 +1,11 @@
-"""How Muster speaks with the Kubernetes API server; both services use it, the core does not know it.
+"""Muster's Kubernetes API client. The scheduling core does not import it.
 
-access       where the server is, from kubeconfig files or a service account; `credentials` proves who asks
-client       one connection pool: get, list in pages, create, patch, apply, delete; bodies stay bytes on request
-errors       what the server answers when it refuses
-json_objects  the types of objects, read or being written
-paths        where collections and objects are
-watch        a list and the changes after it, for as long as the caller listens
-timestamps   times as the API writes them
-backoffs     growing pauses between attempts
+access        connection settings from a kubeconfig or service account; `credentials` authenticates
+client        get, paginated list, create, patch, apply and delete over one connection pool
+errors        exceptions for error responses
+json_objects  type aliases for decoded objects
+paths         URL paths of collections and objects
+watch         list-and-watch with reconnection
+timestamps    RFC 3339 formatting and parsing
+backoffs      exponential backoff
 """

@@ -1,7 +1,7 @@
-"""Where the API server is and how to speak with it: from kubeconfig files, or from a pod's service account.
+"""Load API server connection settings from kubeconfig files or a pod's service account.
 
-The official ``kubernetes`` package reads kubeconfigs. It takes 0.2 s and 19 MiB to import, so it is imported only when one is
-read. What is done here instead is what it gets wrong; ``tests/common/apiserver/test_library_faults.py`` shows each case.
+The official `kubernetes` package parses kubeconfigs. Importing it costs 0.2 s and 19 MiB, so it is imported lazily.
+This module handles the cases that the package gets wrong; see `tests/common/apiserver/test_library_faults.py`.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 MAX_FILE = 4 * 1024 * 1024
 
 CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
-"""One certificate of a bundle; texts between them may be in any language, which OpenSSL does not take."""
+"""Matches one certificate of a bundle. Comments between certificates may be non-ASCII, which OpenSSL rejects."""
 
 Entry = Mapping[str, Any]
 
 EXEC = "client.authentication.k8s.io/exec"
-"""The extension of a cluster that is for its credential plugin."""
+"""The name of the kubeconfig cluster extension that is passed to the credential plugin."""
 
 _PEM_FIELDS = ("certificate-authority", "client-certificate", "client-key")
 _OWN_FIELDS = frozenset({"exec", "tokenFile", "password", *_PEM_FIELDS, *(f"{field}-data" for field in _PEM_FIELDS)})
@@ -47,25 +47,25 @@ class KubeconfigError(ValueError):
 
 
 class ProxyError(KubeconfigError, aiohttp.ClientError):
-    """The proxy speaks another protocol than HTTP."""
+    """The configured proxy is not an HTTP or HTTPS proxy."""
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How to reach an API server.
+    """Connection settings for an API server.
 
     Attributes
     ----------
     authority : str
-        Certificates (PEM) to trust; "" for those of the system.
+        The CA bundle (PEM), or "" for the system's trust store.
     certificate, key : str
-        The client's own (PEM); "" for none.
+        The client certificate and key (PEM), or "".
     server_name : str
-        Name in the server's certificate where it is not that of the address.
+        The TLS server name, if it differs from the host in `server`.
     proxy : str
-        "" for the one that the environment names.
+        The proxy URL, or "" to use the proxy environment variables.
     acting : tuple of (str, str)
-        Headers by which the user acts as another user.
+        Impersonation headers.
     """
 
     server: str
@@ -92,14 +92,14 @@ class Access:
         return url or None
 
     async def current(self) -> Access:
-        """Return the access with the client certificate that holds now; plugins renew theirs."""
+        """Return these settings with the credential plugin's latest client certificate, or `self` if it is unchanged."""
         certificate, key = await credentials.pair(self.credentials)
         if not certificate or (certificate, key) == (self.certificate, self.key):
             return self
         return replace(self, certificate=certificate, key=key)
 
     def tls(self) -> ssl.SSLContext | bool:
-        """Return what the connection needs; False without TLS. Raises `KubeconfigError` for what is no PEM."""
+        """Build the SSL context, or return False for plain HTTP. Raises `KubeconfigError` for invalid PEM data."""
         if not self.server.startswith("https"):
             return False
         try:
@@ -107,7 +107,8 @@ class Access:
             # Python 3.13 refuses certificates without an Authority Key Identifier, which many API servers have; Go does not.
             context.verify_flags &= ~ssl.VERIFY_X509_STRICT
             if self.certificate:
-                with tempfile.NamedTemporaryFile("w", prefix="muster-client-") as file:  # of mode 0600, gone at once
+                # mode 0600, deleted right after use
+                with tempfile.NamedTemporaryFile("w", prefix="muster-client-") as file:
                     file.write(f"{self.certificate}\n{self.key}\n")
                     file.flush()
                     context.load_cert_chain(file.name)
@@ -121,20 +122,18 @@ class Access:
 
 
 async def find(path: Path | None = None, context: str | None = None) -> Access:
-    """Return the access by a given file; else by the user's own files; else by the service account of the pod.
+    """Load connection settings from `path`, else the user's kubeconfig, else the pod's service account.
 
-    Raises
-    ------
-    KubeconfigError, CredentialError
+    Raises `KubeconfigError` or `CredentialError`.
     """
     paths = files(path, context)
     return await read(paths, context) if paths else in_cluster(ACCOUNT, os.environ)
 
 
 def files(path: Path | None = None, context: str | None = None) -> list[Path]:
-    """Return the kubeconfig files that count, none where the service account of the pod does.
+    """Return the kubeconfig files to read, or an empty list if the pod's service account should be used.
 
-    As with kubectl, files that choose a context come before the service account, and a named context is only in files.
+    As in kubectl, a current context or an explicit `context` takes precedence over the service account.
     """
     if path is not None:
         return [path]
@@ -159,11 +158,9 @@ def _is_there(file: Path) -> bool:
 
 
 def current_namespace(path: Path | None = None, context: str | None = None) -> str:
-    """Return the namespace of the context that `find` takes, or of the pod; ``default`` where there is neither.
+    """Return the namespace of the selected kubeconfig context, else the pod's namespace, else `default`.
 
-    Raises
-    ------
-    KubeconfigError
+    Raises `KubeconfigError` for an unusable kubeconfig.
     """
     paths = files(path, context)
     if not paths:
@@ -185,7 +182,7 @@ def namespace(paths: Sequence[Path], context: str | None = None) -> str:
 
 
 def in_cluster(account: Path, variables: Mapping[str, str]) -> Access:
-    """Return the access of a pod's service account; its token is renewed in its file."""
+    """Return in-cluster connection settings. The service account token is re-read from its file as it rotates."""
     host, port = variables.get("KUBERNETES_SERVICE_HOST", ""), variables.get("KUBERNETES_SERVICE_PORT", "")
     if not host or not port:
         raise KubeconfigError(
@@ -198,7 +195,7 @@ def in_cluster(account: Path, variables: Mapping[str, str]) -> Access:
 
 
 async def read(paths: Sequence[Path], context: str | None = None) -> Access:
-    """Return the access by the current context, or a named one; of entries with one name the first file's is taken."""
+    """Load connection settings for `context` or the current context. For duplicate names, the first file wins."""
     merged = _Merged(paths)
     chosen = merged.entry("contexts", "context", context or merged.current)
     cluster = merged.entry("clusters", "cluster", chosen.text("cluster"))
@@ -244,7 +241,7 @@ def _load(cluster: _Named, user: _Named) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class _Named:
-    """One context, cluster or user; paths in it start at the folder of its file."""
+    """A context, cluster or user entry of a kubeconfig. Relative paths are resolved against its file's directory."""
 
     fields: Entry
     name: str
@@ -318,7 +315,7 @@ class _Named:
         return credentials.Program(argv, version, variables, about)
 
     def for_plugin(self) -> Entry:
-        """Return the cluster as ``ExecCredential`` has it, for plugins that ask which one is meant."""
+        """Return this cluster entry as `ExecCredential.spec.cluster`, for plugins with `provideClusterInfo`."""
         authority = self.pem("certificate-authority")
         about = {
             "server": self.text("server"),
@@ -335,7 +332,7 @@ class _Named:
 
 
 class _Merged:
-    """Several files as one. The library's errors are not passed on: they quote whole entries, tokens and keys included."""
+    """Merged kubeconfig files. The library's errors are suppressed because they quote tokens and keys."""
 
     def __init__(self, paths: Sequence[Path]) -> None:
         self._paths, self._merger = paths, _library().KubeConfigMerger("")
@@ -360,7 +357,7 @@ class _Merged:
                 raise KubeconfigError(f"kubeconfig {path}: {problem}; see kubectl config view") from None
 
     def entry(self, group: str, kind: str, name: str) -> _Named:
-        """Return what a list of the files has under a name."""
+        """Return the context, cluster or user called `name`, or raise `KubeconfigError`."""
         with contextlib.suppress(_library().ConfigException, TypeError):
             found = self._merger.config[group].get_with_name(name)
             if isinstance(fields := found.safe_get(kind) or {}, dict):

@@ -1,4 +1,4 @@
-"""Growing pauses between attempts."""
+"""Exponential backoff between retries."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """Pauses that double with each failure in a row.
+    """A retry delay that doubles with each consecutive failure.
 
     Attributes
     ----------
     first_s, longest_s : float
-        The pause after the first failure, and the bound.
+        The delay after the first failure, and the maximum delay.
     jitter : float
-        Share of a pause that chance may take off, so that many callers do not come back at one moment.
+        The largest fraction randomly subtracted from a delay, so that callers do not retry simultaneously.
     """
 
     first_s: float

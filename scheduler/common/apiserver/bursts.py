@@ -1,4 +1,4 @@
-"""Events that can wait: of a burst only the last one about each object is taken, a little later."""
+"""Coalesce bursts of non-urgent watch events, so that only the latest event of each object is handled."""
 
 import asyncio
 import math
@@ -6,21 +6,21 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 
 AT_ONCE = 50
-"""So many events of a period are taken as they come: a quiet cluster is followed without delay."""
+"""The number of events per period that are handled immediately, so that a quiet cluster sees no delay."""
 
 PERIOD_S = 2.0
-"""The longest wait of an event. A new pod is made, bound and started within about that time."""
+"""The longest time an event is deferred. A pod is created, bound and started in about this time."""
 
 HURRY_S = 10.0
-"""For so long no event waits after somebody could not wait: questions come in bursts too."""
+"""How long `Burst.hurry` disables deferral. Requests that need fresh state also arrive in bursts."""
 
 NEW_S = 20.0
-"""The longest wait of a new object that means nothing before its next change: kube-scheduler's queue is rarely longer."""
+"""The longest time `Newcomers` defers a new object. Pods rarely spend longer in kube-scheduler's queue."""
 
 
 @dataclass(slots=True, eq=False)
 class Burst:
-    """The events that wait, each as the call that takes it."""
+    """Defers events during a burst, keeping the latest handler callback for each object."""
 
     _waiting: dict[Hashable, Callable[[], None]] = field(default_factory=dict)
     _count: int = 0
@@ -28,7 +28,7 @@ class Burst:
     _hurries_until: float = -math.inf
 
     def add(self, about: Hashable, take: Callable[[], None]) -> None:
-        """Take an event now or at the end of the period; it replaces one that waits about the same object."""
+        """Call `take` now, or at the end of the period during a burst. It replaces any callback pending for `about`."""
         if not self.count():
             self._waiting.pop(about, None)
             take()
@@ -36,7 +36,7 @@ class Burst:
             self._waiting[about] = take
 
     def count(self) -> bool:
-        """Count an event; return whether it is of a burst, and may wait."""
+        """Count an event, and return whether it is part of a burst and may be deferred."""
         running = asyncio.get_running_loop()
         if self._timer is None:
             self._timer = running.call_later(PERIOD_S, self._end)
@@ -44,22 +44,22 @@ class Burst:
         return self._count > AT_ONCE and running.time() >= self._hurries_until
 
     def hurry(self) -> bool:
-        """Take new events as they come for a while; return whether older ones wait."""
+        """Stop deferring new events for `HURRY_S`, and return whether earlier events are still pending."""
         self._hurries_until = asyncio.get_running_loop().time() + HURRY_S
         return bool(self._waiting)
 
     def take(self, about: Hashable) -> None:
-        """Take the event that waits about one object, if any."""
+        """Run the pending callback of one object, if any."""
         if (take := self._waiting.pop(about, None)) is not None:
             take()
 
     def take_all(self) -> None:
-        """Take all events that wait."""
+        """Run all pending callbacks."""
         for about in list(self._waiting):
             self.take(about)
 
     def close(self) -> None:
-        """End the period without taking anything."""
+        """Cancel the period's timer and reset the count, without running pending callbacks."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer, self._count = None, 0
@@ -67,44 +67,47 @@ class Burst:
     def _end(self) -> None:
         goes_on = self._count > 2 * AT_ONCE
         self.close()
-        if goes_on:  # the cluster is not quiet, and an event that is taken alone costs a turn of the control loop
+        if goes_on:  # keep deferring: each event handled separately costs an iteration of the control loop
             self._timer, self._count = asyncio.get_running_loop().call_later(PERIOD_S, self._end), AT_ONCE
         self.take_all()
 
 
 @dataclass(slots=True, eq=False)
 class Newcomers:
-    """New objects of a burst that no decision depends on, in groups. Most change soon, and are never read as they were made."""
+    """Defers, in groups, the creation events of objects that affect no decision yet.
+
+    Most such objects are updated soon, so their first version never has to be processed.
+    """
 
     _groups: dict[Hashable, dict[str, Callable[[], None]]] = field(default_factory=dict)
     _timer: asyncio.TimerHandle | None = None
 
     def add(self, group: Hashable, name: str, take: Callable[[], None]) -> None:
-        """Take an object within `NEW_S`."""
+        """Schedule the callback `take` for a new object to run within `NEW_S`."""
         self._groups.setdefault(group, {})[name] = take
         if self._timer is None:
             self._timer = asyncio.get_running_loop().call_later(NEW_S, self.take_all)
 
     def drop(self, group: Hashable, name: str) -> None:
-        """Forget an object that has changed."""
+        """Discard an object's pending callback because a newer event supersedes it."""
         if name in self._groups.get(group, ()):
             del self._groups[group][name]
             if not any(self._groups.values()):
-                self.take_all()  # none: the next burst gets all of its time
+                self.take_all()  # only resets the timer, so that the next burst gets the full delay
 
     def take(self, group: Hashable) -> None:
-        """Take the objects of one group."""
+        """Run the pending callbacks of one group."""
         for take in self._groups.pop(group, {}).values():
             take()
 
     def take_all(self) -> None:
-        """Take all objects."""
+        """Cancel the timer and run all pending callbacks."""
         self.close()
         for group in list(self._groups):
             self.take(group)
 
     def close(self) -> None:
-        """Stop the clock without taking anything."""
+        """Cancel the timer without running pending callbacks."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = None

@@ -22,7 +22,7 @@ import orjson
 from scheduler.common.apiserver import access, credentials, errors
 from scheduler.common.apiserver.wire import metadata_fields
 
-PAGE = 500  # objects for each page of a list, as kubectl and client-go ask
+PAGE = 500  # objects per list page, as in kubectl and client-go
 AT_ONCE = 100  # objects of a page that are decoded before other tasks run
 JSON = "application/json"
 MERGE = "application/merge-patch+json"
@@ -82,10 +82,7 @@ class Client:
         user_agent: str = "muster",
         acting_as: str = "",
     ) -> Self:
-        """Read a kubeconfig, or the service account of the pod where none is given and one is mounted.
-
-        `acting_as` names another user to impersonate, for questions like "may this account do that".
-        """
+        """Create a client from a kubeconfig or the pod's service account, impersonating `acting_as` if given."""
         return cls(await access.find(kubeconfig, context), user_agent=user_agent, acting_as=acting_as)
 
     @property
@@ -115,15 +112,15 @@ class Client:
             await asyncio.sleep(0.02)  # lets the TLS transports close before the loop does
 
     async def _headers(self) -> list[tuple[str, str]]:
-        """Return the credentials; asked anew each time, because tokens of pods are renewed every hour."""
+        """Return the authorization and impersonation headers. They are built per request because tokens rotate."""
         key = await self.access.credentials.header()
         acting = (("Impersonate-User", self.acting_as),) if self.acting_as else self.access.acting
         return [("Authorization", key), *acting] if key else list(acting)
 
     async def _renew_certificate(self) -> None:
-        """Connect anew if a plugin has given another client certificate.
+        """Open a new session if the credential plugin has rotated the client certificate.
 
-        Requests under way keep their connections, until the next certificate comes.
+        The previous session stays open for in-flight requests until the next rotation.
         """
         current = await self.access.current()
         if current is self.access:
@@ -163,7 +160,7 @@ class Client:
     async def _send(
         self, method: str, path: str, body: bytes | None, content: str, params: Mapping[str, str] | None
     ) -> tuple[aiohttp.ClientResponse, tuple[str, str]]:
-        """Return the response, and the header and certificate by which the user was known."""
+        """Send a request. Return the response, and the `Authorization` header and client certificate that were used."""
         assert self._session is not None, "the client is used outside its context"
         accepted = metadata_fields.CONTENT if body is None and content == metadata_fields.CONTENT else JSON
         headers = [*await self._headers(), ("Accept", accepted), *self.added_headers.items()]
@@ -215,7 +212,7 @@ class Client:
                     proxy=self._proxy,
                     server_hostname=self.access.server_name or None,
                 )
-        except aiohttp.WSServerHandshakeError as error:  # aiohttp drops the body, which has the server's own words
+        except aiohttp.WSServerHandshakeError as error:  # aiohttp drops the body with the server's message
             reason = http.client.responses.get(error.status, "Unknown")
             raise errors.ApiError(error.status, reason, f"no WebSocket was opened at {path}") from error
 
@@ -236,9 +233,9 @@ class Client:
     async def projected(
         self, path: str, project: Callable[[dict[str, Any]], Projected | None], **params: str
     ) -> tuple[list[Projected], str]:
-        """Return what a function makes of each object of a collection, unless that is None, and the resource version.
+        """List a collection, and return the non-None results of `project` for its objects, and the resource version.
 
-        One object is decoded at a time: the pods of a large cluster would take gigabytes together.
+        Objects are decoded one at a time, because all pods of a large cluster would take gigabytes.
         """
         kept, version = [], ""
         async for body in self.pages(path, **params):

@@ -1,4 +1,4 @@
-"""Who a client says it is: a fixed header, a token in a file that is renewed, or what a program hands out."""
+"""Client credentials: a static header, a rotating token file, or an exec credential plugin."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ import orjson
 
 from scheduler.common.apiserver import timestamps
 
-REREAD_S = 60.0  # the kubelet renews tokens of pods long before they end
+REREAD_S = 60.0  # the kubelet rotates pod tokens long before they expire
 MAX_TOKEN = 64 * 1024
 PROGRAM_S = 60.0
-LEEWAY_S = 10.0  # before its end a credential is asked anew
-AGAIN_S = 5.0  # between two runs of a program whose credentials are refused
+LEEWAY_S = 10.0  # a credential is refreshed this long before it expires
+AGAIN_S = 5.0  # minimum interval between runs of a plugin whose credentials are rejected
 VERSIONS = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
 
 
 class CredentialError(aiohttp.ClientError):
-    """There is no credential; the message names the file or the program, and what is wrong with it.
+    """A credential could not be obtained. The message names the token file or plugin, and the problem.
 
-    Callers treat it as a server that cannot be reached: both may pass.
+    Callers treat this like an unreachable server, because both may be transient.
     """
 
 
@@ -34,7 +34,7 @@ class Credentials(Protocol):
     """Gives the value of the header ``Authorization``."""
 
     async def header(self) -> str:
-        """Return it, or "" to send none; raises `CredentialError`."""
+        """Return the `Authorization` header value, or "" to omit the header. Raises `CredentialError`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class FixedHeader:
 
 @dataclass(slots=True)
 class TokenFile:
-    """A bearer token in a file, read again after `REREAD_S`; a file that is gone meanwhile leaves the last one."""
+    """A bearer token re-read from a file every `REREAD_S`. If a read fails, the last token stays in use."""
 
     path: Path
     _token: str = ""
@@ -79,7 +79,7 @@ class TokenFile:
 
 @dataclass(frozen=True, slots=True)
 class PluginCredential:
-    """What a program gave: a token, or a client certificate with its key (PEM), until a time (seconds since 1970)."""
+    """An exec plugin's output: a token or a client certificate and key (PEM), and the expiry in Unix time."""
 
     token: str = ""
     certificate: str = ""
@@ -89,14 +89,10 @@ class PluginCredential:
 
 @dataclass(slots=True)
 class Program:
-    """A credential plugin as kubeconfigs name it under ``exec``; run again when what it gave has ended, or was refused.
+    """A kubeconfig `exec` credential plugin, which is run again when its credential expires or is rejected.
 
-    The official client's runner is not used: it blocks, can't stop a plugin that hangs, and loses its error on a terminal.
-
-    Attributes
-    ----------
-    cluster : Mapping or None
-        The cluster as ``ExecCredential`` has it, where the plugin asks for it.
+    The official client's runner is not used: it blocks, can't stop a plugin that hangs, and loses its error on a
+    terminal. `cluster` is `ExecCredential.spec.cluster`, for plugins with `provideClusterInfo`.
     """
 
     argv: Sequence[str]
@@ -112,18 +108,15 @@ class Program:
         return f"Bearer {token}" if token else ""
 
     async def given(self) -> PluginCredential:
-        """Return what holds now."""
-        async with self._running:  # many requests may ask at one moment
+        """Return the cached credential, first running the plugin if it is missing or about to expire."""
+        async with self._running:  # concurrent requests share one run
             if self._given is None or time.time() > self._given.until_s - LEEWAY_S:
                 self._given = given(await self._run(), self.version, self.argv[0])
                 self._ran_at = time.monotonic()
             return self._given
 
     def forget(self) -> None:
-        """Run the program again for the next request: the server has refused what it gave.
-
-        One that gives what is refused again is asked at most every `AGAIN_S`.
-        """
+        """Discard the cached credential after a rejection, unless the plugin ran within the last `AGAIN_S`."""
         if time.monotonic() - self._ran_at >= AGAIN_S:
             self._given = None
 
@@ -160,7 +153,7 @@ async def pair(own: Credentials) -> tuple[str, str]:
 
 
 async def renewed(own: Credentials, refused: tuple[str, str]) -> bool:
-    """Return whether there is another credential after the server has refused one, a header and a certificate."""
+    """Refresh credentials after a 401, and return whether they now differ from `refused` (header, certificate)."""
     if isinstance(own, Program | TokenFile):
         if (await own.header(), (await pair(own))[0]) == refused:
             own.forget()

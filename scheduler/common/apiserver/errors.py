@@ -1,4 +1,4 @@
-"""What the API server says when it does not do as asked."""
+"""Exceptions for the API server's error responses."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ import orjson
 from scheduler.common.apiserver.wire import protobuf_fields
 
 PROBLEM = "application/problem+json"
-"""What Muster's own server answers; `ApiError.details` is the whole document then, with a `type`."""
+"""The content type of Muster's own error responses. For these, `ApiError.details` is the whole problem document."""
 
 
 Result = TypeVar("Result")
 
 
 UNANSWERED = (TimeoutError, OSError, aiohttp.ClientError)
-"""What a request raises that got no answer: it may or may not have taken effect."""
+"""Exceptions of a request that got no response, and so may or may not have taken effect."""
 
 
 class ApiError(Exception):
@@ -52,12 +52,12 @@ class ApiError(Exception):
 
     @property
     def expired(self) -> bool:
-        """A watch or a page that starts from a version that the server has forgotten."""
+        """Whether the resource version of a watch or paginated list is too old (410 Gone)."""
         return self.status == 410
 
     @property
     def budget(self) -> bool:
-        """A PodDisruptionBudget stands against an eviction, or several cover the pod, which the API server can't judge."""
+        """Whether an eviction was refused by a PodDisruptionBudget, or because several budgets cover the pod."""
         if self.status == 500:
             return "more than one PodDisruptionBudget" in self.message
         causes = self.details.get("causes") if isinstance(self.details, dict) else None
@@ -65,7 +65,7 @@ class ApiError(Exception):
 
     @property
     def passing(self) -> bool:
-        """The same request may succeed later without any change."""
+        """Whether the error is transient, so that the same request may succeed later."""
         return self.status in (408, 429, 500, 502, 503, 504)
 
 
@@ -82,11 +82,11 @@ class AlreadyExists(ApiError):
 
 
 FAILED = (ApiError, *UNANSWERED)
-"""Every way in which a request fails."""
+"""All exceptions that a failed request can raise."""
 
 
 async def ignore_not_found(request: Awaitable[Result]) -> Result | None:
-    """Return the result of a request, None if what it names does not exist."""
+    """Await a request and return its result, or None on a 404."""
     try:
         return await request
     except NotFound:
@@ -94,7 +94,7 @@ async def ignore_not_found(request: Awaitable[Result]) -> Result | None:
 
 
 def from_response(status: int, headers: Mapping[str, str], body: bytes) -> ApiError:
-    """Read a ``Status`` object, a problem document (RFC 9457), or else the beginning of whatever a proxy wrote."""
+    """Build an `ApiError` from a `Status` body, a problem document (RFC 9457), or the start of any other body."""
     try:
         said = orjson.loads(body)
     except orjson.JSONDecodeError:
@@ -116,7 +116,7 @@ def from_status(said: Mapping[str, Any], retry_after_s: float | None = None) -> 
 
 
 def _seconds(value: Any) -> float | None:
-    """Seconds of a Retry-After; the date form is not used by the API server, and 0 in a Status means none."""
+    """Parse a Retry-After value as seconds. Return None if it is missing, zero or not a number."""
     try:
         return float(value) or None if value is not None else None
     except (TypeError, ValueError):

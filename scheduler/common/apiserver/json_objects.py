@@ -1,4 +1,4 @@
-"""Objects of the API as JSON has them: what Muster reads, and what it writes."""
+"""Type aliases for API objects decoded from JSON."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,4 +7,4 @@ JsonObject = Mapping[str, Any]
 """An object, or a part of one, that is only read: the mirror shares it between all readers."""
 
 JsonDict = dict[str, Any]
-"""One that its holder builds or changes before it is written."""
+"""A mutable object that its owner builds or edits before writing it to the API."""

@@ -1,4 +1,4 @@
-"""Where collections and objects are below an API server's URL."""
+"""URL paths of API collections and objects."""
 
 from __future__ import annotations
 

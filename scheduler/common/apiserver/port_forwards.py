@@ -22,12 +22,12 @@ class Broken(ConnectionError):
 
 
 async def get(api: client.Client, namespace: str, pod: str, port: int, path: str) -> bytes:
-    """Return the body of an answer, which must state its length.
+    """GET `path` from a pod's port through a port-forward, and return the body. `Content-Length` is required.
 
     Raises
     ------
     ApiError
-        The API server refuses, or the pod answers with an error.
+        The API server refuses, or the pod responds with an error.
     Broken, TimeoutError, ClientError
     """
     forward = paths.of("v1", "pods", namespace, pod, "portforward")

@@ -1,4 +1,4 @@
-"""What the API server lets the value of a PriorityClass be."""
+"""The valid range of a user-defined PriorityClass value."""
 
 LEAST, MOST = -(2**31), 1_000_000_000
-"""Higher ones are Kubernetes' own."""
+"""Higher values are reserved for Kubernetes' system classes."""

@@ -1,6 +1,6 @@
-"""Which proxy leads to an address, by the variables that kubectl reads too.
+"""Choose the HTTP proxy for an address from the same environment variables as kubectl.
 
-The official client's rules differ from kubectl's, and a pod that uses its service account does not import it.
+The official client's rules differ from kubectl's, and it is not imported when running in a cluster.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _is_local(host: str) -> bool:
 
 
 def _covers(entry: str, host: str, port: int) -> bool:
-    """Return whether an entry of NO_PROXY means a host: a domain stands for all below it too, one with a dot only for these."""
+    """Return whether a NO_PROXY entry matches. A domain includes its subdomains; `.domain` matches only subdomains."""
     if not entry:
         return False
     if entry == "*":

@@ -1,4 +1,4 @@
-"""Whose gangs a caller may see. Answers name none of the others: neither the gangs, nor what belongs to them."""
+"""Redact from responses the gangs and objects of namespaces that the caller may not read."""
 
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable
@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from typing import Any
 
 ANOTHER = "another tenant"
-"""Stands for a gang of a namespace that the caller may not read."""
+"""The placeholder for a gang in a namespace that the caller may not read."""
 
 PATHS = re.compile(r"(?<![\w./-])\w(?:[\w.-]*\w)?(?:/\w(?:[\w.-]*\w)?)+")
-"""``namespace/name``, and what looks like it."""
+"""Matches `namespace/name` and similar slash-separated paths."""
 
 LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
-"""A name that a namespace can have."""
+"""Matches a valid namespace name."""
 
 WORDS = re.compile(r"[a-z0-9-]+")
 
@@ -21,33 +21,33 @@ Ask = Callable[[Iterable[str]], Awaitable[frozenset[str]]]
 
 @dataclass(slots=True, eq=False)
 class ReadableNamespaces:
-    """The namespaces of one question.
+    """Tracks, for one request, which namespaces the caller may read.
 
     Parameters
     ----------
     ask : callable or None
-        Returns those of some namespaces that the caller may read; None for a caller who may read all.
+        Filters namespaces down to the readable ones. None means that the caller may read all.
     """
 
     ask: Ask | None = None
     _allowed: set[str] = field(default_factory=set)
 
     def __contains__(self, namespace: str) -> bool:
-        """Return whether gangs of a namespace may be shown; `learn` has to know of it."""
+        """Return whether the caller may read a namespace. For restricted callers, `learn` must have checked it first."""
         return self.ask is None or namespace in self._allowed
 
     @property
     def limits(self) -> frozenset[str] | None:
-        """Return the namespaces, None for all."""
+        """The namespaces found readable so far, or None if the caller is unrestricted."""
         return None if self.ask is None else frozenset(self._allowed)
 
     async def learn(self, namespaces: Iterable[str]) -> None:
-        """Ask about namespaces."""
+        """Check the caller's access to the namespaces, and remember the readable ones."""
         if self.ask is not None:
             self._allowed |= await self.ask(namespaces)
 
     async def learn_named(self, text: str, among: Collection[str]) -> None:
-        """Ask about those of some namespaces that a text may name: each costs a request to the API server."""
+        """Check access to only those namespaces of `among` that occur in `text`. Each check costs an API request."""
         await self.learn(word for word in set(WORDS.findall(text)) if word in among)
 
     def shows(self, key: str) -> bool:
@@ -55,12 +55,9 @@ class ReadableNamespaces:
         return key.partition("/")[0] in self
 
     def shown(self, value: Any, places: Collection[str] = ()) -> Any:
-        """Return a part of an answer, as built-in types, without what the caller may not see.
+        """Recursively redact a JSON-like value: drop list items and mask names from unreadable namespaces.
 
-        Parameters
-        ----------
-        places : collection of str
-            Names of nodes, and those of domains with a slash: they look like gangs.
+        `places` holds node names and slash-separated domain names, which resemble gang keys but must stay visible.
         """
         if self.ask is None:
             return value

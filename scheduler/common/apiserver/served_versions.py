@@ -1,6 +1,6 @@
-"""Which API versions a server has, so that kinds which are installed later are found within seconds.
+"""Poll API discovery, so that CRDs installed later are noticed within seconds.
 
-One small request for all such kinds. Definitions could be watched instead, with a right to read all of them.
+One small request covers all kinds. Watching CRDs instead would need permission to read all of them.
 """
 
 import asyncio
@@ -11,23 +11,18 @@ from scheduler.common.apiserver import client, errors
 from scheduler.common.tasks import wait_for_event
 
 LOOK_S = 3.0
-"""Between two looks."""
+"""The polling interval."""
 
 HURRY_S = 20.0
-"""An API version that is new gets its kinds one after the other, on each server at another moment: they are asked for so long
-as often as the versions.
+"""How long missing kinds are retried at the polling interval after the served versions change.
+
+The kinds of a new API version appear one by one, and at a different moment on each API server.
 """
 
 
 @dataclass(slots=True, eq=False)
 class ServedVersions:
-    """The API versions of a server, as of the last look.
-
-    Attributes
-    ----------
-    look_s : float
-        Between two looks.
-    """
+    """The group versions that the API server serves, polled every `look_s` seconds."""
 
     api: client.Client
     look_s: float = LOOK_S
@@ -36,13 +31,13 @@ class ServedVersions:
     _hurry_until: float = 0.0
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Poll `/apis` until cancelled, and wake waiters whenever the served versions change."""
         while True:
             try:
                 groups = (await self.api.get("/apis"))["groups"]
                 versions = frozenset(version["groupVersion"] for group in groups for version in group["versions"])
             except (*errors.FAILED, KeyError, TypeError):
-                self._versions = None  # each kind is asked for then
+                self._versions = None  # unknown, so callers probe each kind
             else:
                 if versions != self._versions:
                     if self._versions is not None:
@@ -53,10 +48,10 @@ class ServedVersions:
             await asyncio.sleep(self.look_s)
 
     def may_have(self, versions: Iterable[str]) -> bool:
-        """Return whether the server has one of some versions, such as ``batch/v1``, as far as is known."""
+        """Return whether any of `versions`, such as `batch/v1`, is served. Return True while discovery has no result."""
         return self._versions is None or any(version == "v1" or version in self._versions for version in versions)
 
     async def wait(self, absent_s: float) -> None:
-        """Wait until a kind that the server did not have may be there: for a change of the versions, or so long at most."""
+        """Wait until the served versions change, for at most `absent_s`, or `look_s` shortly after a change."""
         hurries = asyncio.get_running_loop().time() < self._hurry_until
         await wait_for_event(self._installed, min(self.look_s, absent_s) if hurries else absent_s)

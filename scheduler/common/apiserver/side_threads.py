@@ -16,13 +16,13 @@ Connect = Callable[[], Coroutine[Any, Any, client.Client]]
 
 @dataclass(frozen=True, slots=True)
 class SideThread:
-    """A running thread; `api` may be used only by what is given to `run`."""
+    """A thread with its own event loop and API client. Only coroutines passed to `run` may use `api`."""
 
     api: client.Client
     _loop: asyncio.AbstractEventLoop
 
     async def run(self, work: Coroutine[Any, Any, Answer]) -> Answer:
-        """Return what a coroutine comes to in the thread. A cancellation reaches it before any later work begins."""
+        """Run a coroutine in the thread and return its result. A cancellation reaches it before any later work begins."""
         return await _run(self._loop, work)
 
 

@@ -7,7 +7,7 @@ import time
 
 
 def now() -> float:
-    """Return the seconds since 1970: the default for code that is given its wall clock."""
+    """Return the Unix time. This is the default for code with an injectable wall clock."""
     return time.time()
 
 

@@ -1,7 +1,7 @@
-"""A list of objects and every change after it, for as long as the caller listens.
+"""List and watch a collection, reconnecting as needed, like client-go's reflector.
 
-The order of `Listed`, `Changed` and `Deleted` events is the server's. After a gap (the server no longer knows our
-version) a new `Listed` comes, and a cache has to be replaced as a whole: an object that is not in it is gone.
+Events arrive in the server's order. If the resource version has expired, a new `Listed` event follows, and the consumer
+must replace its whole cache with it.
 """
 
 from __future__ import annotations
@@ -23,22 +23,20 @@ import orjson
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.backoffs import Backoff
 
-QUIET_S = (
-    300.0  # the server is asked to end a stream after this; it sends a bookmark every 60 s, as kube-apiserver does
-)
-STALL_S = 75.0  # neither an event nor a bookmark for so long: the connection is dead, although it is open
+QUIET_S = 300.0  # the `timeoutSeconds` of a watch
+STALL_S = 75.0  # a connection silent for this long is dead: kube-apiserver sends a bookmark every 60 s
 SOON_S = 5.0  # a watch that ends sooner than this without an event is a failure, not a time limit
-TRIES = 5  # failures in a row after which the list is asked anew
+TRIES = 5  # consecutive failures before relisting
 PAUSES = Backoff(0.1, 10.0, jitter=0.5)
 LINE_LIMIT = 16 << 20  # bytes; an object in etcd is at most 1.5 MiB
 BRIEF_S = 3  # kube-apiserver sends a bookmark two seconds before a watch ends, and none for a shorter watch
-BUSY = 50  # events in a second from which on a watch is busy
-BACKLOG = 64 << 10  # bytes; where so many came at once, more may wait behind aiohttp's buffer
+BUSY = 50  # events per second at which a watch counts as busy
+BACKLOG = 64 << 10  # bytes; after a chunk this large, more data may be waiting behind aiohttp's buffer
 
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """All objects there are, or what `follow` was to make of them; replaces everything before."""
+    """A full list of objects, or of their projections. It replaces all earlier state."""
 
     items: list[Any]
     version: str
@@ -46,14 +44,14 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """One object is new or different.
+    """An object was added or modified.
 
     Attributes
     ----------
     line : bytes
-        The event as the server sent it, where `item` has only some fields.
+        The raw watch event. It is set only if `item` was partially decoded.
     new : bool
-        Such an event says that the object was just made.
+        Whether a partially decoded event has the type ADDED.
     """
 
     item: dict[str, Any]
@@ -81,9 +79,9 @@ class Deleted:
 
 @dataclass(frozen=True, slots=True)
 class Interrupted:
-    """The server could not be reached or refused; the watch goes on after `wait_s`.
+    """The watch failed and will be retried after `wait_s`.
 
-    It is `forbidden` if an RBAC permission is missing, which no further try mends.
+    `forbidden` means that an RBAC permission is missing, which retrying does not fix.
     """
 
     cause: str
@@ -98,7 +96,7 @@ class Resumed:
 
 @dataclass(frozen=True, slots=True)
 class Bookmark:
-    """All changes up to a version have come."""
+    """All changes up to this resource version have been delivered."""
 
     version: str
 
@@ -114,11 +112,11 @@ class Stalled(Exception):
 
 
 class Behind(Exception):
-    """A watch can't be shown to have all changes up to the present; only a list helps."""
+    """A watch could not be proven up to date, so the caller must relist."""
 
 
 def version_of(event: Event) -> str:
-    """Return the version from which a watch can go on after an event, "" if the event says none."""
+    """Return the resource version from which to resume after an event, or "" if the event has none."""
     if isinstance(event, Changed | Deleted):
         return str(event.item["metadata"].get("resourceVersion", ""))
     return event.version if isinstance(event, Listed | Bookmark) else ""
@@ -127,15 +125,15 @@ def version_of(event: Event) -> str:
 async def missed(
     api: client.Client, path: str, version: str, skimmed: type | None = None, **params: str
 ) -> AsyncIterator[Event]:
-    """Yield the changes after a version, at least all that were made before this call.
+    """Catch up from `version`: yield at least all changes made before this call, and then stop.
 
-    A list of one object names the present version, from a consistent read. A watch is in the order of versions, so an
-    event or bookmark that has reached it proves that nothing before it is missing, however much the watch has lagged.
+    A consistent list with limit 1 gives the current resource version. Watches are ordered, so an event or bookmark at
+    that version proves that nothing earlier is missing, however much the watch lagged.
 
     Raises
     ------
     Behind
-        `TRIES` watches have not reached it, the server has forgotten the version, or it was restored from a backup.
+        `TRIES` watches did not catch up, `version` has expired, or the server was restored from a backup.
     """
     lines = functools.partial(_lines, stall_s=2 * BRIEF_S, gather_s=0.0)
     read = _read if skimmed is None else _skimming(skimmed)
@@ -152,7 +150,7 @@ async def missed(
                     yield event or Bookmark(version)
                     if int(version) >= present:
                         break
-    except (*errors.FAILED, Stalled, ValueError) as error:  # versions of an extension API server may be no numbers
+    except (*errors.FAILED, Stalled, ValueError) as error:  # aggregated APIs may have non-numeric versions
         raise Behind(f"{type(error).__name__}: {error}") from error
     if int(version) < present:
         raise Behind(f"the watch has reached version {version} of {present}")
@@ -167,29 +165,28 @@ async def follow(
     project: Callable[[dict[str, Any]], object] | None = None,
     **params: str,
 ) -> AsyncIterator[Event]:
-    """Yield a list, then its changes, for as long as the kind is served; a list of one that is not raises `ApiError` 404.
+    """List a collection and then yield its changes indefinitely. Raises `ApiError` 404 if the kind is not served.
 
     Parameters
     ----------
     gather_s : float
-        While the watch is `BUSY`, its events gather for so long: taken together they cost less than one by one.
+        How long events accumulate while the watch is `BUSY`. Batches are cheaper than single events.
     skimmed : TypedDict, optional
-        The fields that the `item` of a change has, among them ``metadata.resourceVersion``; None for all.
+        The fields to decode of changed objects, including `metadata.resourceVersion`. None decodes all.
     project : callable, optional
-        Returns what a `Listed` has in place of an object. It is also called for lists that break off.
+        Converts each object for `Listed`. It is also called for lists that fail midway.
     **params : str
-        Of the requests. With ``resourceVersion`` the watch goes on from there in place of the first list ("" for a
-        list), and bookmarks are yielded, so that the caller can stop and go on later.
+        Query parameters. With `resourceVersion`, the watch resumes there without a first list ("" still lists), and
+        bookmarks are yielded so that the caller can stop and resume later.
 
     Notes
     -----
-    After an interruption the watch goes on from the last version received, bookmarks included. Only a version that the
-    server has forgotten, a server that was restored from a backup, or `TRIES` failures in a row cost a new list. Waits
-    double from 0.1 s to 10 s, with jitter, so that many watchers do not return at one moment; a Retry-After is kept. They
-    grow until an event comes again: a list that succeeds before each watch that fails is no success.
+    After an interruption the watch resumes from the last version received, bookmarks included. It relists only after an
+    expired version, a restore from backup, or `TRIES` consecutive failures. The backoff doubles from 0.1 s to 10 s with
+    jitter, and honors Retry-After. A successful list alone does not reset the backoff.
 
-    A watch that stalls is begun anew at once. Not each such watch was dead: of a kind that never changes kube-apiserver
-    may send no bookmark either.
+    A stalled watch is restarted immediately. It may have been healthy: kube-apiserver may send no bookmarks for a kind
+    that never changes.
     """
     resumable = "resourceVersion" in params
     version, failures, stalls = params.pop("resourceVersion", ""), 0, 0
@@ -207,7 +204,7 @@ async def follow(
             if not version:
                 items, version = await (api.projected(path, project, **params) if project else api.list(path, **params))
                 yield Listed(items, version)
-                del items  # they would stay for as long as the watch lasts
+                del items  # free the list, which would otherwise live as long as the watch
             async with contextlib.aclosing(_changes(api, path, version, lines, read, params)) as changes:
                 async for reached, event in changes:
                     if api.restores != restores:
@@ -250,10 +247,10 @@ async def follow(
 
 
 async def _note_restore(api: client.Client, path: str, version: str, params: dict[str, str]) -> None:
-    """Count a restore from a backup if the server is behind a version that it gave us.
+    """Increment `api.restores` if the server's version is below `version`, which indicates a restore from backup.
 
-    Such a server accepts our watch and sends nothing until its versions have passed ours; what changed until then never
-    comes. Other kinds may be at versions that it has passed already: whoever sees the restore speaks for all of them.
+    A restored server accepts the watch but drops all changes until its version passes ours. Watches of other kinds may
+    be unable to detect the restore, so the shared counter makes all of them relist.
     """
     restores = api.restores
     latest = await _present(api, path, params)
@@ -262,7 +259,7 @@ async def _note_restore(api: client.Client, path: str, version: str, params: dic
 
 
 async def _present(api: client.Client, path: str, params: dict[str, str]) -> str:
-    """Return the version of a collection; without a version in the request, no cache that lags answers."""
+    """Return a collection's current resource version, from a consistent read."""
     page = await api.get(path, **params | {"limit": "1"})
     return str(page["metadata"].get("resourceVersion", ""))
 
@@ -275,7 +272,7 @@ async def _changes(
     read: Reader,
     params: dict[str, str],
 ) -> AsyncGenerator[tuple[str, Event | None], None]:
-    """Watch once from a version on: the version of each event, and the event (None for a bookmark), `Resumed` first."""
+    """Run one watch request, and yield (resource version, event). `Resumed` comes first; a bookmark's event is None."""
     asked = {
         "watch": "1",
         "resourceVersion": version,
@@ -290,7 +287,7 @@ async def _changes(
 
 @functools.cache
 def _skimming(fields: type) -> Reader:
-    """Return a `_read` that builds only some fields of an object that has changed."""
+    """Return a watch line decoder that decodes only `fields` of added and modified objects."""
     decode = msgspec.json.Decoder(msgspec.defstruct("Skimmed", (("type", str), ("object", fields)))).decode
 
     def read(line: bytes) -> tuple[str, Event | None]:
@@ -307,7 +304,7 @@ def _skimming(fields: type) -> Reader:
 
 
 def _read(line: bytes) -> tuple[str, Event | None]:
-    """Decode a line of a watch; what is no event counts as a broken connection."""
+    """Decode a watch line into (resource version, event). A malformed line is treated as a broken connection."""
     try:
         event = orjson.loads(line)
         kind, item = event["type"], event["object"]
@@ -347,7 +344,7 @@ async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: flo
 
 
 async def gather(response: aiohttp.ClientResponse, seconds: float) -> None:
-    """Wait while events gather in the kernel: each would else wake this process to be decrypted alone."""
+    """Sleep while events accumulate in the socket buffer, so that each does not wake the process to be decrypted."""
     transport = response.connection.transport if response.connection else None
     own: socket.socket | None = transport.get_extra_info("socket") if transport else None
     _wake_at(own, BACKLOG)
@@ -358,7 +355,7 @@ async def gather(response: aiohttp.ClientResponse, seconds: float) -> None:
 
 
 def _wake_at(own: socket.socket | None, size: int) -> None:
-    """Have a socket count as readable once it holds so many bytes."""
+    """Set `SO_RCVLOWAT`, so that the socket becomes readable only once it holds `size` bytes."""
     if own is not None:
         with contextlib.suppress(OSError):  # it was closed meanwhile
             own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)

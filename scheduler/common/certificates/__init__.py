@@ -1,1 +1,1 @@
-"""Certificates that Muster makes and renews itself, where neither cert-manager nor the user brings them."""
+"""Certificates that Muster issues and renews itself when neither cert-manager nor the user provides them."""

@@ -1,10 +1,10 @@
-"""An authority of Muster's own, and the two certificates that it signs: the server's, and that of kube-scheduler.
+"""Muster's self-signed CA, its serving certificate, and kube-scheduler's client certificate.
 
-Everything is kept together in one Secret. This module says what should stand in it at a given time; it neither reads
-nor writes, so that a renewal years from now can be tested today.
+All are stored in one Secret. This module computes the Secret's desired content at a given time and does no I/O, so that
+future renewals can be tested.
 
-A new authority is trusted a day before it signs: until then every reader has seen it. An old one stays trusted until it
-expires, because copies of the client's certificate may lie on machines of the control plane.
+A new CA is trusted for a day before it signs, so that every consumer has seen it. An old CA stays trusted until it
+expires, because control plane hosts may still have copies of the client certificate.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ AUTHORITY_LIFE, AUTHORITY_RENEWAL = 3650 * DAY, 730 * DAY
 LEAF_LIFE = 365 * DAY
 CLIENT_NAMES = ("kube-scheduler",)
 CLOCK_SKEW = datetime.timedelta(hours=1)
-"""A certificate is valid before it is made: clocks of other machines may be behind."""
+"""How far certificates are backdated, because other machines' clocks may lag."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,13 +35,7 @@ class Signed:
 
     @classmethod
     def from_pem(cls, certificate: bytes, key: bytes) -> Signed:
-        """Read a pair.
-
-        Raises
-        ------
-        ValueError
-            One of the two is not PEM, or the key is not of this certificate.
-        """
+        """Parse a certificate and its key. Raises `ValueError` if either is invalid PEM or they do not match."""
         private = serialization.load_pem_private_key(key, None)
         public = x509.load_pem_x509_certificate(certificate)
         if not isinstance(private, ec.EllipticCurvePrivateKey) or private.public_key() != public.public_key():
@@ -50,19 +44,17 @@ class Signed:
 
     @property
     def certificate_pem(self) -> bytes:
-        """Return the certificate as text."""
         return self.certificate.public_bytes(serialization.Encoding.PEM)
 
     @property
     def key_pem(self) -> bytes:
-        """Return the private key as text."""
         pkcs8, plain = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         return self.key.private_bytes(serialization.Encoding.PEM, pkcs8, plain)
 
 
 @dataclass(frozen=True, slots=True)
 class Certificates:
-    """What the Secret holds: authorities from the newest to the oldest, and what they signed."""
+    """The Secret's content: the CAs, newest first, and the server and client certificates."""
 
     authorities: tuple[Signed, ...] = ()
     server: Signed | None = None
@@ -70,17 +62,14 @@ class Certificates:
 
     @property
     def trusted_pem(self) -> bytes:
-        """Return the certificates of all authorities."""
+        """The CA bundle in PEM format."""
         return b"".join(authority.certificate_pem for authority in self.authorities)
 
 
 def renewed(stored: Certificates, names: Sequence[str], now: datetime.datetime) -> Certificates:
-    """Return what the Secret should hold at `now`: `stored` itself where nothing is due.
+    """Issue any certificates that are missing or need renewal at `now`. Return `stored` itself if none do.
 
-    Parameters
-    ----------
-    names
-        DNS names of the server, the first of which is its common name.
+    `names` are the server's DNS names. The first is also its common name.
     """
     authorities = tuple(each for each in stored.authorities if each.certificate.not_valid_after_utc > now)
     if not authorities or authorities[0].certificate.not_valid_after_utc - now < AUTHORITY_RENEWAL:
@@ -102,7 +91,7 @@ def _age(authority: Signed, now: datetime.datetime) -> datetime.timedelta:
 
 
 def _current(leaf: Signed | None, signer: Signed, names: Sequence[str], now: datetime.datetime) -> Signed | None:
-    """Return a certificate that can stay: by today's authority, for these names, with a third of its life left."""
+    """Return `leaf` if `signer` issued it for `names` and over a third of its lifetime remains, else None."""
     if leaf is None:
         return None
     certificate = leaf.certificate
@@ -126,7 +115,7 @@ def _names_of(certificate: x509.Certificate) -> list[str]:
 
 
 def _authority(now: datetime.datetime) -> Signed:
-    """Make an authority that signs itself."""
+    """Create a self-signed CA."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("muster-authority")
     uses = _key_usage(signs=True)
@@ -141,7 +130,7 @@ def _authority(now: datetime.datetime) -> Signed:
 
 
 def _leaf(signer: Signed, names: Sequence[str], use: x509.ObjectIdentifier, now: datetime.datetime) -> Signed:
-    """Make a certificate for `names` that ends no later than its authority."""
+    """Issue a certificate for `names` that expires no later than its CA."""
     key = ec.generate_private_key(ec.SECP256R1())
     issuer = signer.certificate
     identifier = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
@@ -163,7 +152,7 @@ def _builder(
     now: datetime.datetime,
     until: datetime.datetime,
 ) -> x509.CertificateBuilder:
-    """Return what all certificates have."""
+    """Return a certificate builder with the fields common to CA and leaf certificates."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -181,7 +170,7 @@ def _name(common: str) -> x509.Name:
 
 
 def _key_usage(signs: bool) -> x509.KeyUsage:
-    """Return what a key is for: to sign certificates, or to prove who one is."""
+    """Return the KeyUsage extension for a CA if `signs`, else for a leaf certificate."""
     return x509.KeyUsage(
         digital_signature=not signs,
         content_commitment=False,

@@ -1,4 +1,4 @@
-"""The Secret that holds the certificates, and those who read them: this process, and the API server for its webhooks."""
+"""Store the certificates in a Secret, and distribute them to local files and webhook configurations."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from scheduler.common.certificates import authorities
 
 WEBHOOKS = paths.ADMISSION, "mutatingwebhookconfigurations"
 LOOK_S = 60.0
-"""Seconds between two looks: a webhook configuration that was applied anew has no authority until the next one."""
+"""The reconciliation interval. A re-applied webhook configuration lacks its `caBundle` for up to this long."""
 
 log = structlog.get_logger()
 
@@ -32,7 +32,7 @@ class MissingSecret(LookupError):
 
 
 def certificates_of(data: Mapping[str, str]) -> authorities.Certificates:
-    """Read the Secret's `data`; what is missing or damaged is left out, and so made anew."""
+    """Parse the Secret's `data`. Missing or corrupt certificates are omitted, so that they get reissued."""
     trusted, keys = _blocks(data, "ca.crt"), _blocks(data, "ca.key")
     pairs = [_pair(certificate, key) for certificate, key in zip(trusted, keys, strict=False)]
     signed = {name: _pair(_decoded(data, f"{name}.crt"), _decoded(data, f"{name}.key")) for name in ("tls", "client")}
@@ -40,7 +40,7 @@ def certificates_of(data: Mapping[str, str]) -> authorities.Certificates:
 
 
 def data_of(certificates: authorities.Certificates) -> dict[str, str]:
-    """Return the Secret's `data`."""
+    """Encode the certificates and keys as a Secret's `data`."""
     texts = {
         "ca.crt": certificates.trusted_pem,
         "ca.key": b"".join(authority.key_pem for authority in certificates.authorities),
@@ -72,18 +72,18 @@ def _pair(certificate: bytes, key: bytes) -> authorities.Signed | None:
 
 @dataclass(slots=True, eq=False)
 class SecretCertificates:
-    """Keeps the certificates of one Secret valid, and supplies the servers that need them.
+    """Renews the certificates in a Secret, writes them to files, and injects the CA bundle into webhooks.
 
-    All replicas do this. The first to write wins: the others read what it wrote.
+    Every replica does this. The first write wins, and the other replicas read its result.
 
     Attributes
     ----------
     service
-        Name of the Service, and of the MutatingWebhookConfiguration that calls it.
+        The name of the Service, and of the MutatingWebhookConfiguration that calls it.
     folder
-        Where the server's files are written.
+        The directory for the server's certificate files.
     webhooks
-        Kind and name of each configuration whose webhooks are to trust the certificates, if it is not that of the Service.
+        (plural resource, name) of each webhook configuration to update, instead of the one named `service`.
     """
 
     api: client.Client
@@ -96,7 +96,7 @@ class SecretCertificates:
 
     @contextlib.asynccontextmanager
     async def renewing(self, retry_s: float) -> AsyncIterator[None]:
-        """Wait for the API server and the Secret until the files are written, then keep them valid while the body runs."""
+        """Retry until the certificate files are written, then renew them in the background until the context exits."""
         while True:
             try:
                 await self.supply()
@@ -113,7 +113,7 @@ class SecretCertificates:
                 await renewal
 
     async def keep(self) -> None:
-        """Look after the certificates for ever; what fails is tried again at the next look."""
+        """Reconcile the certificates every `LOOK_S` until cancelled. Failures are logged and retried."""
         while True:
             await asyncio.sleep(LOOK_S)
             try:
@@ -122,19 +122,19 @@ class SecretCertificates:
                 log.warning("certificates not checked or renewed", secret=self._where, problem=str(error))
 
     async def supply(self) -> None:
-        """Renew what is due, write the server's files, and let the API server trust them.
+        """Renew expiring certificates, write the server's files, and update the webhooks' `caBundle`.
 
         Raises
         ------
         MissingSecret
-            The Secret does not exist. Muster may not: a right to create can't be given for one name.
+            The Secret does not exist. Muster does not create it, because RBAC cannot limit `create` to one name.
         """
         data = await self._current()
         self._write(data)
         await self._entrust(data["ca.crt"])
 
     async def _current(self) -> dict[str, str]:
-        """Return the Secret's data, renewed if that is due."""
+        """Return the Secret's data, after renewing and storing the certificates if necessary."""
         path = paths.of("v1", "secrets", self.namespace, self.secret)
         names = [
             f"{self.service}.{self.namespace}.svc",
@@ -175,7 +175,7 @@ class SecretCertificates:
             fresh.replace(path)
 
     async def _entrust(self, authority: str) -> None:
-        """Name the authorities in the webhook configurations that there are."""
+        """Set `caBundle` to `authority` in each of the webhook configurations that exists."""
         for plural, name in self.webhooks or ((WEBHOOKS[1], self.service),):
             await self._entrust_one(paths.of(paths.ADMISSION, plural, name=name), name, authority)
 
@@ -188,7 +188,7 @@ class SecretCertificates:
         stale = [place for place, hook in enumerate(webhooks) if hook["clientConfig"].get("caBundle") != authority]
         if not stale:
             return
-        # The version is tested: the places would be wrong if another client changed the list in between.
+        # Test the resource version, because a concurrent edit of the list would invalidate the indices.
         version = {
             "op": "test",
             "path": "/metadata/resourceVersion",
@@ -202,7 +202,7 @@ class SecretCertificates:
         except errors.ApiError as error:
             if error.status not in (409, 422):
                 raise
-            return  # another replica was first, or the next look sees what has changed
+            return  # another replica was first, or the next reconciliation retries
         log.info("webhooks trust the certificates", webhooks=name)
 
     @property

@@ -1,7 +1,6 @@
-"""JSON of AdmissionReview, version 1: what of a pod the webhook reads, and what it answers.
+"""Decode AdmissionReview v1 requests and encode their responses.
 
-The pod is never decoded and encoded again: fields that this version does not know would be lost. The answer carries only
-the operations of a JSON patch.
+The pod is never re-encoded, which would lose unknown fields. A response carries only a JSON patch.
 """
 
 import base64
@@ -16,7 +15,7 @@ API_VERSION = "admission.k8s.io/v1"
 KIND = "AdmissionReview"
 
 MAX_BYTES = 4 * 1024 * 1024
-"""The API server takes request bodies of at most 3 MiB; a review of a pod adds a page to that."""
+"""The API server accepts request bodies of up to 3 MiB, and the review's envelope adds a little."""
 
 WARNING_LENGTH = 120
 """Characters; the API server cuts longer warnings, and drops all of them above 4096 in sum."""
@@ -33,7 +32,7 @@ class Owner(msgspec.Struct, gc=False):
 
 
 class Metadata(msgspec.Struct, rename="camel"):
-    """Who the pod is; `name` is empty until the API server has made it from `generate_name`."""
+    """The pod's metadata. `name` is empty until the API server has generated it from `generate_name`."""
 
     name: str = ""
     generate_name: str = ""
@@ -49,7 +48,7 @@ class Gate(msgspec.Struct, gc=False):
 
 
 class Spec(msgspec.Struct, rename="camel"):
-    """What decides whether the pod waits for a plan."""
+    """The pod spec fields that determine whether the webhook gates the pod."""
 
     node_name: str = ""
     containers: list[extender_messages.Container] | None = None
@@ -75,7 +74,7 @@ class GroupKind(msgspec.Struct, gc=False):
 
 
 class ReviewRequest(msgspec.Struct, rename="camel"):
-    """The question. `uid` comes back in the answer; `object` stays as it came."""
+    """An AdmissionRequest. The response echoes `uid`, and `object` is left undecoded."""
 
     uid: str
     kind: GroupKind
@@ -87,7 +86,7 @@ class ReviewRequest(msgspec.Struct, rename="camel"):
 
 
 class Envelope(msgspec.Struct, rename="camel"):
-    """A whole request body."""
+    """The AdmissionReview that wraps a request."""
 
     api_version: str
     kind: str
@@ -103,7 +102,7 @@ class Status(msgspec.Struct):
 
 
 class Answer(msgspec.Struct, rename="camel", omit_defaults=True):
-    """The answer to one question."""
+    """An AdmissionResponse."""
 
     uid: str
     allowed: bool
@@ -114,7 +113,7 @@ class Answer(msgspec.Struct, rename="camel", omit_defaults=True):
 
 
 class Reply(msgspec.Struct, rename="camel"):
-    """A whole answer."""
+    """The AdmissionReview that wraps a response."""
 
     response: Answer
     api_version: str = API_VERSION
@@ -127,13 +126,7 @@ _OBJECT = msgspec.json.Decoder(dict[str, Any])
 
 
 def read(body: bytes | bytearray) -> ReviewRequest:
-    """Read the question.
-
-    Raises
-    ------
-    BadRequest
-        Not an AdmissionReview of version 1.
-    """
+    """Decode an AdmissionReview v1 body and return its request. Raises `BadRequest` for anything else."""
     envelope = extender_messages.decode(_ENVELOPE, body, "body")
     if (envelope.api_version, envelope.kind) != (API_VERSION, KIND):
         got = f"{envelope.api_version[:80]} {envelope.kind[:80]}"
@@ -144,13 +137,7 @@ def read(body: bytes | bytearray) -> ReviewRequest:
 
 
 def pod(asked: ReviewRequest) -> Pod:
-    """Read what decides about the pod.
-
-    Raises
-    ------
-    BadRequest
-        The object is no pod; the webhook's rules name something else, or its fields are no pod's.
-    """
+    """Decode the pod fields that the webhook needs. Raises `BadRequest` if the object is not a valid v1 Pod."""
     kind = asked.kind
     if (kind.group, kind.version, kind.kind) != ("", "v1", "Pod"):
         got = f"{kind.group[:80]}/{kind.version[:80]} {kind.kind[:80]}"
@@ -159,7 +146,7 @@ def pod(asked: ReviewRequest) -> Pod:
 
 
 def from_whole(obj: Mapping[str, Any]) -> Pod:
-    """Return what decides about a pod that is known with all its fields."""
+    """Extract the fields that the webhook needs from a fully decoded pod."""
     return msgspec.convert(obj, Pod)
 
 
@@ -173,7 +160,7 @@ def whole(asked: ReviewRequest) -> dict[str, Any]:
 
 
 def allowed(uid: str, patch: Sequence[Mapping[str, Any]] = (), warnings: Sequence[str] = ()) -> bytes:
-    """Encode that the pod may be created, changed by the operations of `patch`."""
+    """Encode a response that admits the object, with an optional JSON patch and truncated warnings."""
     answer = Answer(uid, True, warnings=[warning[:WARNING_LENGTH] for warning in warnings[:MAX_WARNINGS]] or None)
     if patch:
         answer.patch_type = "JSONPatch"
@@ -182,5 +169,5 @@ def allowed(uid: str, patch: Sequence[Mapping[str, Any]] = (), warnings: Sequenc
 
 
 def denied(uid: str, message: str, code: int = 422, reason: str = "Invalid") -> bytes:
-    """Encode that the object may not be created."""
+    """Encode a response that denies the object."""
     return extender_messages.encode(Reply(Answer(uid, False, status=Status(code, reason, message))))

@@ -1,7 +1,7 @@
-"""Limits of a server's connections: how long one may take for a request, and how many there are.
+"""Timeouts and a connection limit for HTTP servers.
 
-Every client that reaches the port may connect. uvicorn itself waits without end for a request whose head never ends, for a
-client that never asks, and for one that never reads its answer.
+Anyone who can reach the port may connect. By default, uvicorn waits forever for a client that sends no request, never
+finishes its headers, or never reads the response.
 """
 
 from __future__ import annotations
@@ -13,19 +13,19 @@ from typing import Any, cast
 from uvicorn.protocols.http import httptools_impl
 
 HEAD_S = 10.0
-"""From the first byte of a request to the end of its head."""
+"""The timeout from a request's first byte to the end of its headers."""
 
 ANSWER_S = 60.0
-"""From the end of the head until the answer is written; `kubectl muster` waits for 30 s."""
+"""The timeout from the end of the headers until the response is written. `kubectl muster` waits for 30 s."""
 
 MOST = 1000
-"""Connections of one server. kube-scheduler and the API servers have some dozens together."""
+"""The maximum number of connections per server. kube-scheduler and the API servers together use a few dozen."""
 
 LATE = b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
 
 
 class BoundedProtocol(httptools_impl.HttpToolsProtocol):
-    """A connection with limits."""
+    """uvicorn's HTTP protocol with header, response and idle timeouts, and a connection limit."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -43,40 +43,40 @@ class BoundedProtocol(httptools_impl.HttpToolsProtocol):
         return self.client[0] if self.client else ""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Make room for the connection, and give it as long for its first request as for the later ones."""
+        """Start the idle timeout of a new connection, and drop a connection if there are more than `MOST`."""
         super().connection_made(transport)
         if len(self.connections) > MOST:
             _least_missed(cast("set[BoundedProtocol]", self.connections)).end()
         self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, self.timeout_keep_alive_handler)
 
     def data_received(self, data: bytes) -> None:
-        """Read on; a head that has begun has to end."""
+        """Parse incoming data, and start the header timeout if a new request has begun."""
         super().data_received(data)
         if not self.busy and self._deadline is None and not self.transport.is_closing():
             self._deadline = self.loop.call_later(HEAD_S, self._refuse)
 
     def on_headers_complete(self) -> None:
-        """Begin to answer."""
+        """Dispatch the request, and replace the header timeout with the response timeout."""
         super().on_headers_complete()
         self._limit_answer()
 
     def on_response_complete(self) -> None:
-        """Wait for the next request; the limit stays for what has to be written before the connection closes."""
+        """Cancel the response timeout, or restart it for a pipelined request. A closing connection keeps it."""
         super().on_response_complete()
         self.quiet_since = self.loop.time()
-        if self.busy:  # with the next request, which came before this answer
+        if self.busy:  # a pipelined request has started
             self._limit_answer()
         elif not self.transport.is_closing():
             self._unlimited()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Forget the limits."""
+        """Cancel the connection's timers."""
         self._unlimited()
         self._unset_keepalive_if_required()
         super().connection_lost(exc)
 
     def timeout_keep_alive_handler(self) -> None:
-        """End a quiet connection, also one whose client has not read the last answer."""
+        """Close an idle connection, even if the client has not read the last response."""
         self.end()
 
     def end(self) -> None:
@@ -101,9 +101,9 @@ class BoundedProtocol(httptools_impl.HttpToolsProtocol):
 
 
 def _least_missed(connections: set[BoundedProtocol]) -> BoundedProtocol:
-    """Return the connection that goes when there are too many: the longest quiet one of the client that has most.
+    """Choose the connection to drop: the longest idle one of the client with the most connections.
 
-    So no client can drive out the API server by connecting often.
+    This keeps a client from displacing the API server by opening many connections.
     """
     counts = Counter(connection.address for connection in connections)
     address = max(counts, key=lambda each: counts[each])

@@ -1,4 +1,4 @@
-"""JSON of the kube-scheduler extender, version 1: what comes, what goes, and nothing of a Pod that is not read.
+"""Request and response types of the kube-scheduler extender API v1, with only the Pod fields that Muster reads.
 
 The Go structs have no tags, so their keys are capitalised; the objects inside them keep the usual Kubernetes spelling.
 Go sends `null` for every empty list and map.
@@ -12,7 +12,7 @@ MAX_BYTES = 16 * 1024 * 1024
 """Largest request body. A preemption request with 5,000 nodes and their whole victims stays below it."""
 
 NodeName = Annotated[str, msgspec.Meta(min_length=1, max_length=253)]
-"""Checked while decoding; the longest is that of a DNS subdomain."""
+"""A node name, validated during decoding against the maximum length of a DNS subdomain."""
 
 
 class BadRequest(ValueError):
@@ -20,17 +20,17 @@ class BadRequest(ValueError):
 
 
 CRITICAL = 2_000_000_000
-"""The priority of ``system-cluster-critical``. Classes of users end at half of it."""
+"""The priority of `system-cluster-critical`. User-defined classes go up to half of it."""
 
 
 class Owner(msgspec.Struct, gc=False):
-    """What has made a pod."""
+    """An owner reference."""
 
     kind: str = ""
 
 
 class Metadata(msgspec.Struct, rename="camel", gc=False):
-    """Who a pod is."""
+    """A pod's identity and owner references."""
 
     name: str = ""
     namespace: str = ""
@@ -39,14 +39,14 @@ class Metadata(msgspec.Struct, rename="camel", gc=False):
 
 
 class Resources(msgspec.Struct):
-    """Quantities as Kubernetes writes them."""
+    """A container's resource limits and requests, as unparsed quantities."""
 
     limits: dict[str, str | int] | None = None
     requests: dict[str, str | int] | None = None
 
 
 class Container(msgspec.Struct, rename="camel"):
-    """What a container asks for; init containers with a restart policy `Always` run beside the others."""
+    """A container's resources and restart policy. Init containers with the policy `Always` are sidecars."""
 
     resources: Resources | None = None
     restart_policy: str | None = None
@@ -68,13 +68,13 @@ class ClaimStatus(msgspec.Struct, rename="camel"):
 
 
 class Gate(msgspec.Struct):
-    """What keeps a pod from being scheduled."""
+    """A scheduling gate."""
 
     name: str = ""
 
 
 class PodSpec(msgspec.Struct, rename="camel"):
-    """What a pod asks for."""
+    """The pod spec fields that the extender reads."""
 
     containers: list[Container] | None = None
     init_containers: list[Container] | None = None
@@ -84,7 +84,7 @@ class PodSpec(msgspec.Struct, rename="camel"):
 
 
 class PodStatus(msgspec.Struct, rename="camel"):
-    """Which claims a pod got."""
+    """The part of a pod's status that names its generated ResourceClaims."""
 
     resource_claim_statuses: list[ClaimStatus] | None = None
 
@@ -103,25 +103,25 @@ class Pod(msgspec.Struct):
 
     @property
     def essential(self) -> bool:
-        """Return whether its node or the cluster needs the pod: it is of a DaemonSet, or of a critical priority class."""
+        """Whether the pod belongs to a DaemonSet or has a system-critical priority."""
         priority = (self.spec.priority or 0) if self.spec else 0
         return priority >= CRITICAL or any(owner.kind == "DaemonSet" for owner in self.metadata.owner_references or ())
 
 
 class Victim(msgspec.Struct):
-    """A victim that came as a whole Pod."""
+    """A preemption victim sent as a full Pod."""
 
     metadata: Metadata
 
 
 class MetaPod(msgspec.Struct, gc=False):
-    """A victim that came as its UID."""
+    """A preemption victim identified by its UID."""
 
     uid: str = msgspec.field(default="", name="UID")
 
 
 class Victims(msgspec.Struct):
-    """The pods to evict from one node, whole."""
+    """The pods to evict from one node, as full Pod objects."""
 
     pods: list[Victim] | None = msgspec.field(default=None, name="Pods")
     broken_budgets: int = msgspec.field(default=0, name="NumPDBViolations")
@@ -135,14 +135,14 @@ class MetaVictims(msgspec.Struct):
 
 
 class ExtenderArgs(msgspec.Struct, rename="pascal"):
-    """Request of filter and prioritize; `Nodes`, which come instead of names where nothing is cached, are not read."""
+    """A filter or prioritize request. `Nodes`, which is sent without `nodeCacheCapable`, is ignored."""
 
     pod: Pod
     node_names: list[NodeName] | None = None
 
 
 class ExtenderFilterResult(msgspec.Struct, rename="pascal"):
-    """Answer of filter. A node in neither map nor list would vanish without a reason, so each is in exactly one."""
+    """A filter response. Each node is in exactly one list or map, so that none is dropped without a reason."""
 
     nodes: None = None
     node_names: list[str] | None = None
@@ -167,13 +167,13 @@ class ExtenderPreemptionArgs(msgspec.Struct, rename="pascal"):
 
 
 class ExtenderPreemptionResult(msgspec.Struct, rename="pascal"):
-    """Answer of preempt, always by UID."""
+    """A preempt response, which always identifies victims by UID."""
 
     node_name_to_meta_victims: dict[str, MetaVictims]
 
 
 class ErrorBody(msgspec.Struct, rename="pascal"):
-    """Body of every answer but 200."""
+    """The body of an error response."""
 
     error: str
 
@@ -213,7 +213,7 @@ def read_preemption(body: bytes | bytearray) -> ExtenderPreemptionArgs:
 
 
 def candidates(asked: ExtenderPreemptionArgs) -> dict[str, MetaVictims]:
-    """Return the candidates of a preemption by UID, however they came."""
+    """Return the proposed victims' UIDs by node, whether the request carried UIDs or full pods."""
     if asked.node_name_to_meta_victims is not None:
         return asked.node_name_to_meta_victims
     whole = asked.node_name_to_victims or {}
@@ -225,7 +225,7 @@ def _uids(victims: Victims) -> list[MetaPod]:
 
 
 def decode(decoder: msgspec.json.Decoder[Decoded], text: bytes | bytearray | msgspec.Raw, where: str) -> Decoded:
-    """Decode a body or a part of one; whatever is wrong with it becomes a `BadRequest` that says where."""
+    """Decode JSON. Oversized or malformed input raises a `BadRequest` whose message begins with `where`."""
     if len(text) > MAX_BYTES:
         raise BadRequest(f"{where} of {len(text)} bytes is larger than {MAX_BYTES}")
     try:

@@ -1,4 +1,4 @@
-"""HTTP servers on one asyncio loop: where they listen, with which certificate, and how long a connection may be quiet."""
+"""Create uvicorn servers that share one asyncio loop, with TLS and connection limits."""
 
 from __future__ import annotations
 
@@ -12,26 +12,17 @@ from starlette.applications import Starlette
 from scheduler.common.http import connection_limits, tls
 
 KEEP_ALIVE_S = 300
-"""A quiet connection stays open longer than Go's client keeps it (90 s), so that the client closes first."""
+"""The idle timeout. It exceeds that of Go's client (90 s), so that the client closes first."""
 
 
 class Listener(uvicorn.Server):
-    """A server that leaves signals to its owner, who runs several, and fails with a sentence.
-
-    uvicorn would end the process where its port is taken.
-    """
+    """A uvicorn server that installs no signal handlers, and raises instead of exiting if its port is in use."""
 
     is_shared = False
-    """Whether other processes may listen on the port too; the kernel shares the connections out."""
+    """Whether to set `SO_REUSEPORT`, so that the kernel balances connections across processes."""
 
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
-        """Serve until `should_exit` is set.
-
-        Raises
-        ------
-        OSError
-            Nothing can listen there; names address and port.
-        """
+        """Serve until `should_exit` is set. Raises `OSError`, naming the address and port, if binding fails."""
         await super().serve(sockets or [self._bound()])
 
     def _bound(self) -> socket.socket:
@@ -43,14 +34,14 @@ class Listener(uvicorn.Server):
             )
         except OSError as error:
             raise OSError(f"can't listen on {host} port {port}: {error.strerror}; choose another port") from error
-        # Connections inherit it; asyncio sets it only where a socket says that its protocol is TCP, which this one does not.
-        # Without it the second piece of an answer waits for an acknowledgement, which Linux delays by 40 ms.
+        # Connections inherit TCP_NODELAY. asyncio sets it only if `proto` is IPPROTO_TCP, which it is not here. Without
+        # it, the second segment of a response waits for an ACK, which Linux delays by 40 ms.
         bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return bound
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """Capture none."""
+        """Install no signal handlers: the program runs several servers and handles signals itself."""
         yield
 
 

@@ -1,17 +1,17 @@
-"""Why a question gets no answer. The server turns each into a status and a problem document (RFC 9457)."""
+"""Exceptions that the server maps to an HTTP status and a problem document (RFC 9457)."""
 
 
 class NotFound(LookupError):
-    """There is no such object; the message names it and says where to look."""
+    """The requested object does not exist. The message names it and suggests where to look."""
 
 
 class NotSynced(RuntimeError):
-    """The state is not read yet."""
+    """The cluster cache has not synced yet."""
 
 
 class Busy(RuntimeError):
-    """Another question is being answered."""
+    """The server is still processing another expensive request."""
 
 
 class Forbidden(PermissionError):
-    """The caller may not read this; the message names the right that is missing."""
+    """The caller may not read this. The message names the missing RBAC permission."""

@@ -1,4 +1,4 @@
-"""Bodies of requests, read with limits: who can reach the port can send without end."""
+"""Read request bodies with size and time limits, because clients are untrusted."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from starlette.requests import Request
 from scheduler.common.http import extender_messages
 
 BODY_S = 10.0
-"""A client that sends more slowly holds a connection for nothing."""
+"""The timeout for receiving a body, so that slow clients cannot tie up connections."""
 
 
 async def read(request: Request, limit: int) -> bytearray:

@@ -23,16 +23,13 @@ class Tls:
     client_ca: Path | None = None
 
     def files(self) -> tuple[Path, ...]:
-        """Return the files that exist for this setting."""
+        """Return the paths of the certificate, the key and, if configured, the client CA."""
         return (self.certificate, self.key, *((self.client_ca,) if self.client_ca is not None else ()))
 
     def read(self) -> ssl.SSLContext:
-        """Return a context of what the files hold now.
+        """Load the files into a new server SSL context.
 
-        Raises
-        ------
-        BadInput
-            A file is missing or malformed, or the key is another certificate's.
+        Raises `BadInput` if a file is missing or malformed, or the key does not match the certificate.
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -40,7 +37,8 @@ class Tls:
         self._load(context)
         if self.client_ca is not None:
             context.verify_mode = ssl.CERT_REQUIRED
-            # A resumed session is not held against a new authority. 1.3 without tickets resumes none; 1.2 would by ID.
+            # Resumed sessions are not verified against a new CA. TLS 1.3 without tickets never resumes; 1.2 would by
+            # ID.
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.num_tickets = 0
         return context
@@ -58,10 +56,10 @@ class Tls:
 
 @dataclass(slots=True, eq=False)
 class Renewed:
-    """Contexts that follow the files.
+    """A server SSL context that reloads when its certificate files change.
 
-    Every handshake looks at the files (some stats, microseconds) and takes what they hold now. A pair that can't be
-    read, for example one of which only half is written yet, leaves the last good one in force; it is tried again.
+    Each handshake stats the files, which takes microseconds. If they cannot be loaded, for example in mid-update, the
+    last good context stays in use and the next handshake retries.
     """
 
     tls: Tls
@@ -73,7 +71,7 @@ class Renewed:
         self._stamp, self.newest = (), self.tls.read()  # without a stamp the first handshake reads once more
 
     def context(self) -> ssl.SSLContext:
-        """Return the context to listen with; its connections are handed over to the newest one."""
+        """Return the context to listen with. It switches each handshake to the latest certificate."""
         first = self.newest
         first.sni_callback = self._handshake
         return first

@@ -1,4 +1,4 @@
-"""Whether spans are to be exported, and the modules for it, whose packages need not be installed."""
+"""Decide whether to export traces, and import the optional tracing modules."""
 
 import importlib
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ ENDPOINTS = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"
 
 
 def is_wanted(endpoint: str, environment: Mapping[str, str]) -> bool:
-    """Return whether spans are to be exported: an endpoint is named and nothing of ``OTEL_`` speaks against it."""
+    """Return whether to export spans: an endpoint is configured, and no `OTEL_` variable disables the export."""
     if environment.get("OTEL_SDK_DISABLED", "").strip().lower() == "true":
         return False
     if environment.get("OTEL_TRACES_EXPORTER", "otlp").strip().lower() == "none":
@@ -19,13 +19,7 @@ def is_wanted(endpoint: str, environment: Mapping[str, str]) -> bool:
 
 
 def module(name: str) -> ModuleType:
-    """Return a module that exports spans.
-
-    Raises
-    ------
-    BadInput
-        The packages are missing.
-    """
+    """Import a tracing module. Raises `BadInput` if its optional dependencies are not installed."""
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:

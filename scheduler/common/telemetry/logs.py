@@ -1,4 +1,4 @@
-"""Log lines of JSON, which every log collector reads."""
+"""Structured logging as JSON lines."""
 
 import json
 import logging
@@ -9,7 +9,7 @@ import structlog
 
 
 def to_stderr(level: str, serializer: Callable[..., str] = json.dumps) -> None:
-    """Write what is logged from a level on."""
+    """Configure structlog to write entries of `level` and above to stderr as JSON lines."""
     structlog.configure(
         processors=[
             structlog.contextvars.merge_contextvars,

@@ -1,6 +1,6 @@
-"""The way of spans to a collector, by OTLP/HTTP and in batches; what can't be sent is dropped and counted.
+"""Export spans in batches over OTLP/HTTP. Spans that cannot be sent are dropped and counted.
 
-All ``OTEL_`` variables of the SDK hold: sampler, limits, batches, headers, certificates, resource. They are described at
+All of the SDK's `OTEL_` variables apply: sampler, limits, batches, headers, certificates, resource. See
 opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables.
 """
 
@@ -14,10 +14,10 @@ from opentelemetry.exporter.otlp.proto.http import trace_exporter
 from opentelemetry.sdk.trace import ReadableSpan, export
 
 CLOSE_S = 3.0
-"""At the end, so long is waited for the last spans to be sent."""
+"""How long shutdown waits for the remaining spans to be sent."""
 
 MAX_QUEUE = 2048
-"""Spans that wait to be sent, unless ``OTEL_BSP_MAX_QUEUE_SIZE`` says otherwise."""
+"""The default capacity of the export queue. `OTEL_BSP_MAX_QUEUE_SIZE` overrides it."""
 
 PATH = "/v1/traces"
 
@@ -25,7 +25,7 @@ log = structlog.get_logger()
 
 
 def counter(registry: prometheus_client.CollectorRegistry, name: str, words: str) -> prometheus_client.Counter:
-    """Return a metric of spans by what became of them, which has all results from the start."""
+    """Register a counter of spans by result (exported, failed, dropped), with each series initialized to zero."""
     spans = prometheus_client.Counter(name, words, ["result"], registry=registry)
     for result in ("exported", "failed", "dropped"):
         spans.labels(result)
@@ -47,7 +47,7 @@ def otlp(endpoint: str) -> trace_exporter.OTLPSpanExporter:
 
 
 class Counted(export.SpanExporter):
-    """Counts what another exporter does, and logs once when it begins to fail and when it works again."""
+    """Wraps an exporter to count exported and failed spans, and logs when exports start to fail or recover."""
 
     def __init__(self, inner: export.SpanExporter, counter: prometheus_client.Counter) -> None:
         self._inner, self._counter = inner, counter

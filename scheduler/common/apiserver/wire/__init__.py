@@ -1,1 +1,1 @@
-"""The protobuf form of API objects, where JSON does not do."""
+"""Protobuf encoding of API objects, for the cases where JSON cannot be used."""

@@ -1,7 +1,7 @@
-"""Changes the metadata of an object in protobuf, and leaves every other byte as it is.
+"""Edit the metadata of a protobuf-encoded object, preserving every other byte.
 
-The opaque config of a ResourceClaim is stored as its author wrote it, and may not change. Each write in JSON encodes it anew,
-so the API server refuses all of these where the author left a space or did not sort the keys.
+A ResourceClaim's opaque config is immutable and stored verbatim. A JSON write re-encodes it, so the API server rejects
+the write if the original had extra whitespace or unsorted keys.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,19 +13,16 @@ CONTENT = "application/vnd.kubernetes.protobuf"
 MAGIC = protobuf_fields.MAGIC
 
 RAW, METADATA = protobuf_fields.RAW, 1
-"""Numbers of the object in its envelope, and of the metadata in the object."""
+"""Protobuf field numbers of the object in its envelope, and of the metadata in the object."""
 
 VERSION, ANNOTATIONS, FINALIZERS = 6, 12, 14
-"""Numbers in the metadata."""
+"""Protobuf field numbers in `ObjectMeta`."""
 
 
 def changed(body: bytes, version: str, annotations: Mapping[str, str], finalizers: Sequence[str]) -> bytes:
-    """Return an object with other annotations and finalizers, to be written over a version.
+    """Return `body` with its resource version, annotations and finalizers replaced.
 
-    Raises
-    ------
-    ValueError
-        It is no object in protobuf.
+    Raises `ValueError` if `body` is not a protobuf-encoded object.
     """
     if not body.startswith(MAGIC):
         raise ValueError("the API server did not answer in protobuf")

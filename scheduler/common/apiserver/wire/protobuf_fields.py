@@ -5,17 +5,17 @@ from collections.abc import Iterator, Mapping, Sequence
 MAGIC = b"k8s\x00"
 
 RAW = 2
-"""Number of the object in its envelope."""
+"""The field number of the object in its `runtime.Unknown` envelope."""
 
 MESSAGE, REASON = 3, 4
-"""Numbers in a ``Status``."""
+"""Field numbers in a `Status`."""
 
 NUMBER, BYTES = 0, 2
-"""The only wire types of envelopes, of metadata and of the objects that are read here."""
+"""Varint and length-delimited: the only wire types in the messages that are read here."""
 
 
 def status(body: bytes) -> dict[str, str]:
-    """Return the message and the reason of a ``Status``; nothing for other bytes."""
+    """Return the message and reason of a protobuf `Status`, or an empty dict if `body` is not one."""
     try:
         item = value(body[len(MAGIC) :], RAW) if body.startswith(MAGIC) else b""
         return {"message": value(item, MESSAGE).decode(), "reason": value(item, REASON).decode()}
@@ -32,13 +32,13 @@ def value(message: bytes, number: int) -> bytes:
 
 
 def with_values(message: bytes, values: Mapping[int, Sequence[bytes]]) -> bytes:
-    """Return a message with other values of some fields; their order means nothing."""
+    """Return `message` with the fields in `values` replaced. They move to the end, as field order is irrelevant."""
     others = (whole for number, _, whole in _split(message) if number not in values)
     return b"".join((*others, *(field(number, each) for number, several in values.items() for each in several)))
 
 
 def _split(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
-    """Yield the number and the value of each field, and all its bytes."""
+    """Yield (field number, payload, complete encoding) for each field of a protobuf message."""
     at = 0
     while at < len(message):
         key, start = _number(message, at)
@@ -51,7 +51,7 @@ def _split(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
 
 
 def _number(message: bytes, at: int) -> tuple[int, int]:
-    """Return a number of seven bits in each byte, and where it ends."""
+    """Decode the varint at offset `at`. Return its value and the offset after it."""
     number = 0
     for place, byte in enumerate(message[at : at + 10]):
         number |= (byte & 0x7F) << 7 * place
@@ -61,7 +61,7 @@ def _number(message: bytes, at: int) -> tuple[int, int]:
 
 
 def field(number: int, content: bytes) -> bytes:
-    """Return a field that holds bytes, text or a message."""
+    """Encode a length-delimited protobuf field."""
     return _written(number << 3 | BYTES) + _written(len(content)) + content
 
 
