@@ -1,1 +1,1 @@
-"""Answers about gangs, pods and the fleet for people and programs; nothing is changed."""
+"""The read-only explain API: queries about gangs, pods and the cluster."""

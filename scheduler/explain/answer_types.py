@@ -1,6 +1,6 @@
-"""Answers for people and programs about gangs and devices.
+"""Response types of the explain API.
 
-The OpenAPI document of the server is made from these types; their docstrings are its descriptions.
+The server's OpenAPI document is generated from these types, with their docstrings as descriptions.
 """
 
 from typing import Literal

@@ -6,7 +6,7 @@ from scheduler.messages import calendar_states
 
 
 def calendar(explainer: explain_gangs.Explain) -> answer_types.Calendar:
-    """Return all reservations by their start. Everybody sees when nodes are taken, but not for which other tenant."""
+    """List all advance reservations by start time, masking the names of tenants that the caller may not see."""
     loop, shown = explainer.loop, explainer.tenants()
     lineages = {above for tenant in shown or () for above in loop.machine.lineage(tenant)}
     reservations = [

@@ -13,14 +13,9 @@ from scheduler.model import gangs
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Count:
-    """One question: read on the loop, counted anywhere.
+    """A capacity query for `most` copies of a manifest's gangs.
 
-    Attributes
-    ----------
-    machine : Machine
-        A copy.
-    most : int
-        Copies that are asked for.
+    It is prepared on the event loop. `machine` is a copy of the decision machine, so it can be evaluated in any thread.
     """
 
     trial: explain_whatif.Trial
@@ -28,7 +23,7 @@ class Count:
     most: int
 
     def answer(self) -> answer_types.Capacity:
-        """Count each gang of the manifest as if the others were not there, and say when all of them can start."""
+        """Count how many copies of each gang fit independently, and report whether all start now, later or never."""
         counted = [self._counted(wanted) for wanted in self.trial.wanted]
         wanted = [_plain(explain_whatif.gang_of(each)) for each in self.trial.wanted]
         return answer_types.Capacity(
@@ -40,7 +35,7 @@ class Count:
         )
 
     def _together(self, starts: Collection[answer_types.Starts], wanted: list[gangs.Gang]) -> answer_types.Starts:
-        """Return when as many copies as were asked for start of all gangs, from when they start of each."""
+        """Return whether the requested copies of all gangs together start now, later or never, given each gang's result."""
         several = len(wanted) > 1
         if "never" in starts or (several and capacities.most_at_once(self.machine, wanted, self.most) < self.most):
             return "never"
@@ -70,17 +65,17 @@ class Count:
         )
 
     def _at_once(self, gang: gangs.Gang) -> int:
-        """Return how many copies of a gang may ever run at a time."""
+        """Return how many copies of a gang, up to `most`, could run concurrently on an otherwise empty cluster."""
         return capacities.most_at_once(self.machine, [_plain(gang)], self.most)
 
 
 def _starts(counted: capacities.Capacity) -> answer_types.Starts:
-    """Return when as many start as were asked for."""
+    """Classify a capacity result as "now" (not refused), "never" (refused permanently) or "later"."""
     if counted.refusal is None:
         return "now"
     return "never" if counted.refusal.permanent else "later"
 
 
 def _plain(gang: gangs.Gang) -> gangs.Gang:
-    """Return a gang that starts whole or not at all."""
+    """Return a copy of the gang without `min_member`, so that all of its pods must be placed."""
     return replace(gang, min_member=0)

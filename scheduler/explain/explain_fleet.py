@@ -1,4 +1,4 @@
-"""Answers about the fleet: the tree of domains, who uses which devices, and how scattered the free ones are."""
+"""Explain API queries about the cluster: the topology tree, GPU usage and fragmentation."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -16,13 +16,13 @@ from scheduler.model import devices, gangs
 from scheduler.snapshot import snapshots
 
 MAX_DOMAINS = 10_000
-"""Domains in one answer: 2 MB."""
+"""The maximum number of domains in a response, about 2 MB."""
 
 SIZES = (1, 2, 4, 8, 16)
-"""GPUs per pod for which the fragmentation is counted, as far as nodes have so many."""
+"""Pod sizes, in GPUs, for which fragmentation is reported if a node is that large."""
 
 LARGEST = 3
-"""Domains of each level that are named as having most free."""
+"""How many of the domains with the most free GPUs are listed per level."""
 
 WHOLE = devices.WHOLE_GPU_MILLI
 
@@ -32,7 +32,7 @@ Masks = NDArray[np.uint32]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class GpuUse:
-    """GPUs of each node by use, (N,); those after `gpus` add up to it."""
+    """GPU counts per node by state, each of shape (N,). The other fields sum to `gpus`."""
 
     gpus: Ints
     free: Ints
@@ -46,12 +46,12 @@ class GpuUse:
 
     def __post_init__(self) -> None:
         for name in ("held_by_plugin", "held_by_driver"):
-            if not len(getattr(self, name)):  # left out: there are none
+            if not len(getattr(self, name)):  # an omitted array means all zeros
                 object.__setattr__(self, name, np.zeros_like(self.gpus))
 
     @property
     def used(self) -> Ints:
-        """Return the GPUs of which any pod holds a part."""
+        """The number of GPUs per node that are fully or partly allocated."""
         return self.whole + self.shared + self.partitioned
 
 
@@ -61,7 +61,7 @@ def use(
     by_plugin: Masks | None = None,
     by_driver: Masks | None = None,
 ) -> GpuUse:
-    """Count the GPUs of each node by use; one that is in a mask counts as that, even if it is still in use."""
+    """Count each node's GPUs by state. A GPU in one of the bitmasks counts as failed or held, even if allocated."""
     topology, free = snapshot.topology, snapshot.gpu_free
     bits = np.arange(topology.width)[None, :]
     exists = bits < topology.gpus[:, None]
@@ -88,7 +88,7 @@ def use(
 
 
 def use_without(snapshot: snapshots.Snapshot, unavailable: unavailable_gpus.Unavailable) -> GpuUse:
-    """Count the GPUs of each node by use, with those apart that Muster can't allocate."""
+    """Count each node's GPUs by state, with failed GPUs and those of other plugins or drivers counted separately."""
     return use(snapshot, unavailable.failed, unavailable.held_by_plugin, unavailable.held_by_driver)
 
 
@@ -120,7 +120,7 @@ def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer
 def domains(
     snapshot: snapshots.Snapshot, vertices: Iterable[int], counted: GpuUse | None = None
 ) -> list[answer_types.Domain]:
-    """Return domains with what is free in them."""
+    """Describe the given domains of the topology tree, with their node counts and GPU counts by state."""
     tree, counted = snapshot.topology.tree, counted or use(snapshot)
     parts = counted.gpus, counted.free, counted.used, counted.failed, counted.held_by_plugin, counted.held_by_driver
     sums = [tree.sums(part) for part in parts]
@@ -144,7 +144,7 @@ def domains(
 
 
 def top(explainer: explain_gangs.Explain, most: int) -> answer_types.Top:
-    """Return the fleet at a glance, with at most so many nodes."""
+    """Summarize the cluster's GPU usage, fragmentation and tenants, and list the `most` busiest nodes."""
     snapshot = explainer.loop.machine.snapshot
     unavailable = unavailable_gpus.of(explainer.loop.compiled, snapshot, explainer.loop.machine.foreign)
     counted = use_without(snapshot, unavailable)
@@ -198,7 +198,7 @@ def _devices(counted: GpuUse, others: int) -> answer_types.Devices:
 
 
 def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
-    """Count the GPUs of which a pod without a gang holds a part."""
+    """Count the GPUs fully or partly allocated to pods outside any gang, excluding those in `unavailable`."""
     held: dict[int, int] = {}
     for grant in explainer.loop.machine.foreign.grants():
         held[grant.node] = held.get(grant.node, 0) | grant.mask
@@ -215,7 +215,7 @@ def _largest(snapshot: snapshots.Snapshot) -> Iterator[int]:
 
 
 def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
-    """Yield what the tenants have that the caller may see; a tenant's gangs of other namespaces count too."""
+    """Yield the GPU usage and gang counts of each tenant visible to the caller, summed over all namespaces."""
     milli, running, waiting = Counter[str](), Counter[str](), Counter[str]()
     shown, loop = explainer.tenants(), explainer.loop
     for tracked in explainer.seen():
@@ -250,7 +250,7 @@ def _busiest(counted: GpuUse, most: int) -> list[int]:
 
 
 def node_use(explainer: explain_gangs.Explain, counted: GpuUse, row: int) -> answer_types.NodeUse:
-    """Return what a node has and who holds it."""
+    """Describe one node's GPU, CPU and memory usage, and list the gangs on it."""
     core, compiled = explainer.loop.machine, explainer.loop.compiled
     snapshot, topology = core.snapshot, core.snapshot.topology
     name, above = topology.nodes[row].name, int(topology.tree.parent[topology.tree.vertex[row]])

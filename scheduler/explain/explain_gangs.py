@@ -1,7 +1,7 @@
-"""Answers about gangs and pods, from what the running scheduler knows; nothing is changed.
+"""Read-only queries about gangs and pods, served from the running scheduler's state.
 
-A leader answers from what it decided. A replica that stands by recognises the gangs anew and reads their claims. What
-costs time is returned as a job over copies, to be run off the loop.
+The leader reports its own decisions. A standby derives the gangs from the mirror and reads their claims. Expensive
+queries return a callable that works on copies, to be run outside the event loop.
 """
 
 import datetime
@@ -34,23 +34,23 @@ STANDBY = (
 )
 
 INCOMPLETE = "Incomplete"
-"""State of a gang whose pods are still coming."""
+"""The state of a gang whose pods do not all exist yet."""
 
 STATES = (*(state.value for state in tracked_gangs.State), INCOMPLETE)
 
 EXAMPLES = 3
-"""Nodes named for each reason of the extender, and best nodes named."""
+"""How many nodes are listed per extender rejection reason, and as the best nodes."""
 
 RULED_OUT = "kube-scheduler: the pod does not select the node, or does not tolerate its taints"
 
 
 class Ambiguous(extender_messages.BadRequest):
-    """Several objects are meant; the message names them."""
+    """A name matches several gangs, which the message lists."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeVerdicts:
-    """What the extender would say of a pod: nodes in order of its score, and a reason for each other node."""
+    """The extender's result for a pod: the feasible nodes ordered by score, and a reason for each other node."""
 
     feasible: Sequence[str]
     refused: Mapping[str, str]
@@ -58,16 +58,16 @@ class NodeVerdicts:
 
 @dataclass(slots=True, eq=False)
 class Explain:
-    """Answers for one term of a replica.
+    """Serves gang and pod queries during one of a replica's terms as leader or standby.
 
     Parameters
     ----------
     identity : str
-        Of the replica.
+        The replica's name.
     verdict : callable
-        Asks the extender about a pod and all nodes.
+        Runs the extender for a pod against all nodes.
     readable : ReadableNamespaces
-        Whose gangs are listed and counted.
+        The namespaces whose gangs the caller may see.
     """
 
     loop: loop_views.LoopView
@@ -82,25 +82,23 @@ class Explain:
         self._known = self.loop.known
 
     def by(self) -> answer_types.Replica:
-        """Return who answers, and when."""
+        """Return the response's attribution: this replica's identity, whether it leads, and the current time."""
         leads = self.loop.leads
         return answer_types.Replica(
             identity=self.identity, leads=leads, at=timestamp(self.clock().timestamp()), note="" if leads else STANDBY
         )
 
     def gangs(self, namespace: str, wanted: str, most: int) -> answer_types.Gangs:
-        """Return the gangs of a namespace ("" for all) in a state ("" for any), at most so many."""
+        """List up to `most` visible gangs, filtered by `namespace` and by the state `wanted`. "" matches all."""
         lines = [self.line(gang) for gang in self.listed() if namespace in ("", gang.workload.identity.namespace)]
         chosen = [line for line in lines if wanted.lower() in ("", line.state.lower())]
         chosen.sort(key=lambda line: (line.namespace, line.name))
         return answer_types.Gangs(by=self.by(), total=len(chosen), gangs=chosen[:most])
 
     def gang(self, namespace: str, kind: str, name: str) -> Callable[[], answer_types.Gang]:
-        """Return the job that explains a gang.
+        """Return a callable, safe to run in another thread, that builds the full explanation of one gang.
 
-        Raises
-        ------
-        NotFound, Ambiguous
+        Raises `NotFound` or `Ambiguous` unless exactly one gang matches.
         """
         gang = self.find(namespace, kind, name)
         if gang is None:
@@ -136,12 +134,7 @@ class Explain:
         return job
 
     def pod(self, namespace: str, name: str) -> answer_types.Pod:
-        """Explain one pod.
-
-        Raises
-        ------
-        NotFound
-        """
+        """Explain a pod's gang, its planned devices, or the nodes that it could use. Raises `NotFound`."""
         pod = self._known.pod((namespace, name))
         if pod is None:
             raise problems.NotFound(
@@ -172,10 +165,10 @@ class Explain:
             refused=list(_by_reason(verdict.refused)),
         )
 
-    # What is there.
+    # Lookups.
 
     def seen(self) -> Iterator[tracked_gangs.TrackedGang]:
-        """Yield all gangs: those that the leader follows, or what a replica that stands by recognises."""
+        """Yield all current gangs regardless of the caller's permissions, deriving untracked ones from the mirror."""
         if self.loop.leads:
             yield from self.loop.tracked.values()
             yield from self.loop.declined()
@@ -194,7 +187,7 @@ class Explain:
         return here | {key.partition("/")[0] for key in self.past.gangs()}
 
     def tenants(self) -> set[str] | None:
-        """Return the tenants that the caller may see, None for all: those of his namespaces and of the gangs there."""
+        """Return the tenants of the caller's readable namespaces and of the gangs in them, or None if unrestricted."""
         namespaces = self.readable.limits
         if namespaces is None:
             return None
@@ -202,7 +195,7 @@ class Explain:
         return own | {self._known.tenant(namespace) for namespace in namespaces}
 
     def places(self) -> set[str]:
-        """Return the names of nodes, and those of domains with a slash."""
+        """Return all node names and the domain names that contain a slash, which redaction must not mistake for gangs."""
         topology = self.loop.machine.snapshot.topology
         return {*topology.row, *(name for name in topology.tree.names if "/" in name)}
 
@@ -211,13 +204,13 @@ class Explain:
             yield recognised(workload, self.loop)
 
     def find(self, namespace: str, kind: str, name: str) -> tracked_gangs.TrackedGang | None:
-        """Return the gang of a kind ("gang" for any) by its own name, or by that of its owner."""
+        """Look up a current gang by its name or its owner's name, or return None. The kind "gang" matches any kind."""
         here = {gang.workload.identity: gang for gang in self.seen()}
         identity = _named(here, namespace, kind, name)
         return here[identity] if identity else None
 
     def _ended(self, namespace: str, kind: str, name: str) -> answer_types.Gang:
-        """Return what was decided about a gang that is there no more."""
+        """Explain a finished gang from the in-memory history. Raises `NotFound` if the history does not have it."""
         ended = {workload.identity: workload for workload in self.past.ended_gangs()}
         identity = _named(ended, namespace, kind, name)
         if identity is None:
@@ -252,7 +245,7 @@ class Explain:
         return next((gang for gang in self._recognised(identity) if _has(gang, pod)), None)
 
     def line(self, tracked: tracked_gangs.TrackedGang) -> answer_types.GangLine:
-        """Return a gang as it is listed."""
+        """Summarize a gang as a list row: state, pod and GPU counts, placement and status message."""
         workload, gang = tracked.workload, tracked.workload.gang
         identity, place, answered = workload.identity, tracked.placement, self._answered(tracked)
         alive = {pod.uid for pod in tracked.pods if not pod.gone}
@@ -294,11 +287,11 @@ class Explain:
         return self.loop.machine.scoring.for_gang(gang).policy.metadata.name if gang else ""
 
     def room(self) -> snapshots.Snapshot:
-        """Return a copy of what is free."""
+        """Return a copy of the snapshot of free resources."""
         return self.loop.machine.snapshot.copy()
 
     def scoring(self) -> scorings.Scoring:
-        """Return the policy with caches of its own: those of the machine's belong to its snapshot and its thread."""
+        """Return a copy of the scoring policy with empty caches, for use with another snapshot or thread."""
         return self.loop.machine.scoring.fresh()
 
     def node_names(self) -> tuple[str, ...]:
@@ -306,13 +299,13 @@ class Explain:
         return tuple(node.name for node in self.loop.machine.snapshot.topology.nodes)
 
     def _answered(self, gang: tracked_gangs.TrackedGang) -> tracked_gangs.TrackedGang:
-        """Return the gang as Kueue was told to wait for it, if its pods have Kueue's gate for that reason; else itself."""
+        """Return the record from Kueue's admission check if that check declined the gang and so gates it, else `gang`."""
         core = self.loop.core if self.loop.leads else None
         declined = core is not None and not gang.reserver and gang.plan is None and core.is_answered(gang)
         return self.loop.core.declined[gang.key][1] if declined else gang
 
     def _state(self, gang: tracked_gangs.TrackedGang) -> str:
-        """Return how far a gang is; one whose pods are still coming is Incomplete."""
+        """Return the state to display for a gang. It is `Incomplete` while pods are still missing."""
         if self._is_hidden(gang):
             return tracked_gangs.State.RUNNING.value
         if gang.plan is None and not gang.workload.complete and not gang.workload.problem and not gang.reserver:
@@ -327,17 +320,20 @@ class Explain:
         return gang_statuses.state(gang).value
 
     def _is_hidden(self, gang: tracked_gangs.TrackedGang) -> bool:
-        """Return whether a gang without a plan runs, on devices that its node does not publish now."""
+        """Return whether a gang has no plan but is running on devices that its node currently does not publish."""
         if self.loop.leads:
             return gang.key in self.loop.core.registry.hidden
         return gang.plan is None and bool(held_devices.hidden(self.loop.view.known, gang.workload, self.loop.compiled))
 
     def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
-        """Return why a gang of the leader's queue waits."""
+        """Return the reason why a queued gang cannot start, or None if it has a plan or no recorded reason."""
         return self.loop.why(gang.key) if gang.plan is None else None
 
     def _since(self, tracked: tracked_gangs.TrackedGang) -> str:
-        """Return when a gang began to wait, or got its devices; its pods tell what was so before this replica led."""
+        """Return the timestamp at which a gang was queued or placed, or "" if it is neither.
+
+        The pods' own timestamps are used if they are earlier, as after a leader change.
+        """
         core, members = self.loop.machine, tracked.workload.members
         if entry := core.queue.waiting.get(tracked.key):
             since, earlier = entry.since, max((member.pod.created for member in members), default="")
@@ -350,7 +346,7 @@ class Explain:
         return min(known, earlier or known)
 
     def _asks(self, pod: pods.Pod) -> tuple[str, str]:
-        """Return what a pod asks of our devices, "" for nothing, and what is wrong with that."""
+        """Return (description, error) of a pod's request for Muster's devices. Both are "" if it requests none."""
         if not pod.claims and not pod.extended:
             return "", ""
         if problem := ownership.barred(pod, self._known):
@@ -362,7 +358,7 @@ class Explain:
         return (gang_messages.asks(asked), "") if asked.gpus or asked.nics or asked.accelerators else ("", "")
 
     def _watches(self, pod: pods.Pod) -> str:
-        """Say how a pod stands that kube-scheduler places with admin access to devices of ours; "" for any other."""
+        """Return the explanation for an unbound pod that only requests admin access to Muster's devices, else ""."""
         alone = not pod.node and ownership.foreign(pod, self._known) and any(ownership.watched(pod, self._known))
         if not alone or ownership.barred(pod, self._known):
             return ""
@@ -373,7 +369,11 @@ class Explain:
         return next((member for member in placed if member.pod == pod.name), None)
 
     def _verdict(self, pod: pods.Pod, member: answer_types.Member | None) -> NodeVerdicts:
-        """Ask the extender, unless the pod's node is decided. kube-scheduler shows it no node that the pod rules out."""
+        """Evaluate all nodes for a pod with the extender. The result is empty if the pod is bound or planned.
+
+        Nodes that fail the pod's selectors or tolerations are reported as refused, because kube-scheduler filters them
+        first.
+        """
         if pod.node or (member and member.node):
             return NodeVerdicts((), {})
         verdict, there = self.verdict(pod), self._known.store["nodes"]
@@ -389,7 +389,7 @@ def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
 
 
 def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView) -> tracked_gangs.TrackedGang:
-    """Return a gang that this replica does not track, as its claims show it."""
+    """Build a `TrackedGang` for a gang that this replica does not track, inferring its state from its claims."""
     gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
     grants = held_devices.grants(loop.view.known, workload, loop.compiled)
     if workload.problem:
@@ -405,7 +405,7 @@ def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView)
 
 
 def roles(gang: gangs.Gang | None) -> list[answer_types.Role]:
-    """Return the roles of a gang in words."""
+    """List a gang's roles with their pod counts and a description of each pod's request."""
     return [
         answer_types.Role(name=role.name, count=role.count, asks=gang_messages.asks(role.request))
         for role in (gang.roles if gang else ())
@@ -413,7 +413,10 @@ def roles(gang: gangs.Gang | None) -> list[answer_types.Role]:
 
 
 def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list[answer_types.KeptNode]:
-    """Return the nodes that are reserved for a gang, by name; `offset_s` is Unix time less the time of the loop."""
+    """List the nodes reserved for a starving gang, each with the gangs running there and its expected free time.
+
+    `offset_s` converts the loop's clock to Unix time.
+    """
     machine, now = loop.machine, loop.clock()
     reserved, rows = machine.reservations.of(Purpose.STARVING).get(key), machine.scoring.topology.row
     if reserved is None:
@@ -428,7 +431,7 @@ def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list
 
 
 def expected_start(key: str, loop: loop_views.LoopView, offset_s: float) -> answer_types.ExpectedStart | None:
-    """Return what was last forecast of a gang, if it still waits; `offset_s` is Unix time less the time of the loop."""
+    """Return a queued gang's latest start time forecast, if any. `offset_s` converts the loop's clock to Unix time."""
     expected = loop.expected.get(key)
     if expected is None or key not in loop.machine.queue.waiting:
         return None
@@ -437,7 +440,7 @@ def expected_start(key: str, loop: loop_views.LoopView, offset_s: float) -> answ
 
 
 def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[answer_types.Member]:
-    """Return the pods of a gang by rank: as planned, as reserved, or as they wait."""
+    """List a gang's pods by rank, with their nodes and devices as far as these have been chosen."""
     if gang.plan is not None:
         return [
             answer_types.Member(rank=pod.rank, role=pod.role, pod=pod.name, node=pod.node, devices=devices(pod.claims))
@@ -469,14 +472,14 @@ def devices(claims: Iterable[plans.PlannedClaim]) -> list[answer_types.Device]:
 
 
 def candidate(placement: placements.Candidate) -> answer_types.Candidate:
-    """Return a domain that was considered."""
+    """Convert a candidate domain of a placement to its response type."""
     return answer_types.Candidate(
         domain=placement.domain, level=placement.level, terms=_terms(placement.terms), why=placement.refusal
     )
 
 
 def refused(rejection: reasons.Rejection) -> answer_types.Refusal:
-    """Return a refusal."""
+    """Convert a `Rejection` to its response type, adding the human-readable text."""
     return answer_types.Refusal(
         reason=rejection.reason.value,
         level=rejection.level,
@@ -490,7 +493,7 @@ def refused(rejection: reasons.Rejection) -> answer_types.Refusal:
 
 
 def _gpus(gang: tracked_gangs.TrackedGang) -> int:
-    """Return the GPUs, or partitions, that the pods of a gang have which are there; of a gang without plan, what it asks for."""
+    """Count the GPUs or MIG partitions allocated to a gang's live pods, or the GPUs requested if it has no plan."""
     asked = gang.workload.gang
     if gang.plan is None or gang.placement is None:
         return asked.gpus if asked else 0
@@ -511,7 +514,10 @@ def _compared(gang: tracked_gangs.TrackedGang) -> list[answer_types.Candidate]:
 def _named(
     identities: Iterable[observed_gangs.Identity], namespace: str, kind: str, name: str
 ) -> observed_gangs.Identity | None:
-    """Return the one of a kind ("gang" for any) with a name of its own, or of its owner; None if there is none."""
+    """Find the gang in `namespace` that has `name`, or whose owner does. The kind "gang" matches any kind.
+
+    Returns None if there is no match, and raises `Ambiguous` if there are several.
+    """
     sort = kind.lower()
     suited = [
         identity
@@ -527,7 +533,7 @@ def _named(
 
 
 def _why(gang: tracked_gangs.TrackedGang) -> str:
-    """Say where a gang is, or why it is nowhere."""
+    """Return a gang's status message: where it is placed, or why it is not."""
     workload = gang.workload
     if gang.plan is not None:
         return gang_messages.planned(gang)
@@ -563,9 +569,9 @@ def _pod_text(
     member: answer_types.Member | None,
     request: tuple[str, str],
 ) -> str:
-    """Say in one sentence how a pod stands; "" for a pod of ours that kube-scheduler places.
+    """Describe a pod's scheduling state in a sentence. Return "" for an ungated device pod awaiting kube-scheduler.
 
-    `request` is what it asks of our devices, and what is wrong with that.
+    `request` is the (description, error) pair from `Explain._asks`.
     """
     asks, problem = request
     if pod.finished:

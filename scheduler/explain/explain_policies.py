@@ -1,4 +1,4 @@
-"""What other scoring policies would change for the gangs that run or wait now."""
+"""Compare the current scoring policies with proposed ones, on the gangs that are running or queued."""
 
 from collections.abc import Callable
 
@@ -14,31 +14,24 @@ from scheduler.policies import proposals
 FILE = "the request"
 
 LISTED = 200
-"""Gangs that differ in one answer."""
+"""The maximum number of differing gangs in a response."""
 
 
 def read(body: bytes) -> list[document.Document]:
-    """Return the objects of a request.
-
-    Raises
-    ------
-    PolicyError
-    """
+    """Parse a request body into YAML documents. Raises `PolicyError` if it is malformed."""
     return document.parse_objects(FILE, body.decode("utf-8-sig", errors="replace"), policies.PolicyError)
 
 
 def proposal(sources: list[document.Document], machine: decision_machine.Machine) -> proposals.Proposal:
-    """Return what some documents propose to a machine.
-
-    Raises
-    ------
-    PolicyError
-    """
+    """Validate ScoringPolicy documents and build a proposal on top of the machine's policies. Raises `PolicyError`."""
     return proposals.Proposal.of(proposals.checked(sources, FILE), machine.scoring.assignment.named)
 
 
 def job(explainer: explain_gangs.Explain, sources: list[document.Document]) -> Callable[[], answer_types.PolicyTrial]:
-    """Copy the machine, and return what answers from the copy in any thread."""
+    """Return a callable that compares placements under the current and the proposed scoring policies.
+
+    It works on a copy of the decision machine, so it can run in any thread.
+    """
     machine, by = explainer.loop.machine.copy(explainer.loop.clock()), explainer.by()
     proposed = proposal(sources, machine)
 

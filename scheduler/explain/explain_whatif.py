@@ -1,6 +1,6 @@
-"""What would become of a manifest now: where its gangs would go, what is missing, and who would have to make room.
+"""What-if for a manifest: where its gangs would be placed, what they lack, and which gangs they would preempt.
 
-A copy of the machine places them, with caches of its own: the machine's state is never touched.
+It runs on a copy of the decision machine with separate caches, and never changes the live state.
 """
 
 import sys
@@ -24,23 +24,26 @@ from scheduler.snapshot import snapshots
 from scheduler.workloads import operators, plans
 
 SEARCH_S = 2.0
-"""After so many seconds no further search for who would have to go is begun."""
+"""The time budget of a what-if, after which no further search for preemption victims starts."""
 
 
 NEW = "new"
-"""Stands for the id of a share, which is made when it is written."""
+"""The placeholder for a share ID, which is only generated when the allocation is written."""
 
 AGAIN = "/new_"
-"""For the slash in the name of a gang that the machine has already; no object of the API has such a name."""
+"""Replaces the slash in a gang key that is already in use. The result cannot collide with a real object name."""
 
 
 class FleetChanged(problems.Busy):
-    """The fleet is another than the one that was asked about."""
+    """The cluster's nodes changed during the what-if or are being reloaded, so the caller should retry."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Search:
-    """What the engine says of one gang; `evicts` if the leader would carry the `clearing` out."""
+    """The what-if result for one gang: its placement or rejection, and a preemption that would let it fit.
+
+    `evicts` is true if the leader would really perform that preemption.
+    """
 
     story: explanations.Explanation
     clearing: preemption.Preemption | None = None
@@ -49,18 +52,18 @@ class Search:
 
 @dataclass(slots=True, eq=False)
 class Trial:
-    """One question, answered in three steps: read on the loop, searched anywhere, named on the loop.
+    """One what-if query. Create it on the event loop, call `search` in any thread, then `answer` on the loop.
 
     Attributes
     ----------
-    wanted : list of Wanted
-        Gangs that ask for devices of ours.
+    wanted : list of ManifestGang
+        The manifest's gangs that request Muster's devices.
     refusals : list of Rejection or None
-        What the tenant's quota says of each; `search` writes them.
+        Each gang's quota rejection, filled in by `search`.
     room, score
-        Those of the machine.
+        The snapshot and scoring of `machine`.
     machine : Machine or None
-        A copy, in which the gangs start. By default one in which nobody waits, and no nodes are kept for others.
+        The copy in which the gangs start. The default has an empty queue and no reservations.
     """
 
     explainer: explain_gangs.Explain
@@ -91,11 +94,14 @@ class Trial:
 
     @property
     def allowed(self) -> list[gangs.Gang]:
-        """Return the wanted gangs with as many pods as their quotas allowed when the trial was made."""
+        """The manifest's gangs, each reduced to the size that its quota allowed when the trial was created."""
         return self._allowed
 
     def search(self) -> None:
-        """Start the gangs one after the other, beside any of the same names; look for room for those that do not fit."""
+        """Place the gangs in order in the machine copy, and search for preemption victims for each that does not fit.
+
+        Existing gangs of the same names stay in place. The results go to `searches` and `refusals`.
+        """
         machine, end = self.machine, time.monotonic() + SEARCH_S
         assert machine is not None
         again = any(machine.knows(gang_of(asked).name) for asked in self.wanted)
@@ -122,7 +128,10 @@ class Trial:
             self.searches.append(Search(story, opened))
 
     def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
-        """Return a gang of followers bound to the domain of their leader, or with the reason why that has none."""
+        """Confine a follower gang to the domain in which this trial placed its leader.
+
+        Returns the gang, and the leader's rejection if the leader did not fit. Other gangs are returned unchanged.
+        """
         seen, topology = asked.workload, self.compiled.topology
         if all(each.domain or each.node for each in seen.within):
             return gang_of(asked), None
@@ -141,7 +150,7 @@ class Trial:
         return gang_of(asked), None
 
     def _opened(self, machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
-        """Return the cheapest room for a gang: of lower priority, or else of any."""
+        """Find the cheapest preemption that lets a gang fit: among lower-priority gangs first, then among all gangs."""
         highest = max((gang.gang.priority for gang in self.running), default=gang.priority)
         search = machine.search_for(gang)
         for priority in dict.fromkeys((gang.priority, max(gang.priority, highest + 1))):
@@ -159,12 +168,7 @@ class Trial:
         return None
 
     def answer(self) -> answer_types.WhatIf:
-        """Name the devices that were found.
-
-        Raises
-        ------
-        FleetChanged
-        """
+        """Build the what-if response from the search results, resolving device names. Raises `FleetChanged`."""
         both = zip(self.wanted, self.refusals, self.searches, strict=True)
         names = _Names(self.explainer, tuple(node.name for node in self.room.topology.nodes))
         wishes = [self._wish(asked, refused, search, names) for asked, refused, search in both]
@@ -205,12 +209,12 @@ class Trial:
 
 
 def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
-    """Return a gang as the engine is asked for it when some others have left."""
+    """Return a gang with its followers and the constraints that would apply after evicting the gangs in `gone`."""
     return followed_gangs.with_followers(machine.asked(gang, gone=gone), machine.snapshot.topology)
 
 
 def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
-    """Return whom the machine evicts or shrinks when a gang is submitted; None unless that gang starts so."""
+    """Submit a gang to a copy of the machine, and return the preemption that starts it, or None if there is none."""
     if not machine.config.preempt:
         return None
     after, holders = machine.copy(), machine.holders(machine.now)
@@ -227,7 +231,10 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
 
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> explanations.Explanation:
-    """Place a gang as the last of its equals in the queue; one that `starts` takes its devices."""
+    """Try to place a gang as if it had just been queued, and explain the result.
+
+    If `starts` is true and the gang fits, its devices stay allocated in `machine`.
+    """
     entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
     if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
         reserved_nodes.update(machine, machine.now)  # as its submission would
@@ -240,7 +247,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     engines, own = (
         each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)
     )
-    if engines != own:  # rules that the engine does not know have decided
+    if engines != own:  # constraints outside the engine changed the result
         story = replace(story, compared=(), passed_over=())
     if starts and isinstance(decision, placements.Placement):
         machine.start(entry, decision, machine.now)
@@ -250,19 +257,16 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
 
 
 def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: int) -> Trial:
-    """Read what is asked.
+    """Prepare a what-if for a manifest on a copy of the decision machine.
 
-    Parameters
-    ----------
-    priority : int
-        Of all gangs, where it is not 0; else that of their PriorityClass.
+    A non-zero `priority` overrides the PriorityClass of every gang.
 
     Raises
     ------
     BadInput
-        The manifest makes no gang, or is malformed.
+        The manifest is malformed or contains no gang.
     FleetChanged
-        It asks for labels or taints of nodes that no pod asked for before; they are known after the next turn.
+        It uses node labels or taints that are not indexed yet. The next iteration of the loop indexes them.
     """
     loop, core = explainer.loop, explainer.loop.machine
     read = manifest.gangs(asked, loop.known, loop.view, loop.compiled, explainer.readable.limits)
@@ -294,7 +298,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
 
 @dataclass(slots=True, eq=False)
 class _Names:
-    """Names the devices of placements as their claims would; accelerators that were named once are not named again."""
+    """Resolves placements to the device names that their claims would get, using each accelerator only once."""
 
     explainer: explain_gangs.Explain
     nodes: tuple[str, ...]
@@ -327,7 +331,7 @@ class _Names:
     def _claims(
         self, asked: manifest.ManifestGang, role: gangs.Role, grant: snapshots.Grant
     ) -> list[plans.PlannedClaim]:
-        """Return the claims of a pod with its devices; shares get their ids when they are written."""
+        """Return the claim allocations that a pod of `role` would get from `grant`, with placeholder share IDs."""
         known, node = self.explainer.loop.known, self.nodes[grant.node]
         machine = known.live.machine(node)
         if machine is None:
@@ -371,7 +375,10 @@ def _named(asked: manifest.ManifestGang) -> str:
 def clearing(
     clearing: preemption.Preemption, gang: gangs.Gang, explainer: explain_gangs.Explain, evicts: bool | None = None
 ) -> answer_types.Clearing:
-    """Return who would have to go; unless it is known whether the leader `evicts` them, priorities tell."""
+    """Convert a preemption to its response type, with the victims and their lost work.
+
+    `evicts` is whether the leader would perform it. If None, that is inferred from priorities and configuration.
+    """
     lower = gang.preempts and all(victim.gang.priority < gang.priority for victim in clearing.victims)
     return answer_types.Clearing(
         allowed=lower and explainer.loop.machine.config.preempt if evicts is None else evicts,

@@ -1,4 +1,4 @@
-"""What a leader decided about each gang lately, for people who ask why; kept in memory, bounded."""
+"""A bounded in-memory history of the leader's recent decisions about each gang."""
 
 import datetime
 import functools
@@ -17,15 +17,15 @@ from scheduler.workloads import observed_gangs
 from scheduler.writer import observers, timelines
 
 GANGS = 2000
-"""Gangs of which something is remembered; the one that nothing has happened to for longest goes first."""
+"""The maximum number of gangs in the history. The least recently updated gang is dropped first."""
 
 EACH = 16
-"""Decisions of a gang that are remembered."""
+"""The maximum number of entries per gang."""
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Something that was decided, or came of it."""
+    """One decision or outcome in a gang's history."""
 
     at: datetime.datetime
     what: str
@@ -34,13 +34,12 @@ class Entry:
 
 
 def utc() -> datetime.datetime:
-    """Return the time of day."""
     return datetime.datetime.now(datetime.UTC)
 
 
 @dataclass(slots=True, eq=False)
 class History(observers.Listener):
-    """Listens to what is decided; the history of a gang stays for a while after its end."""
+    """Records the scheduler's decisions per gang. A gang's entries outlive it until newer gangs displace them."""
 
     now: Callable[[], datetime.datetime] = utc
     _entries: OrderedDict[str, tuple[Entry, ...]] = field(default_factory=OrderedDict)
@@ -51,28 +50,28 @@ class History(observers.Listener):
         return self._entries.get(key, ())
 
     def gangs(self) -> Iterator[str]:
-        """Yield the keys of all gangs that something is remembered of."""
+        """Yield the keys of all gangs in the history."""
         yield from self._entries
 
     def latest(self, most: int, is_shown: Callable[[str], bool] | None = None) -> list[tuple[str, Entry]]:
-        """Return what happened last, newest first, each with the key of its gang; `is_shown` chooses gangs by key."""
+        """Return the `most` newest entries as (gang key, entry), newest first. `is_shown` filters by gang key."""
         keys = list(itertools.islice(filter(is_shown or bool, reversed(self._entries)), most))
         entries = [(key, entry) for key in keys for entry in self._entries[key]]
         return sorted(entries, key=lambda pair: pair[1].at, reverse=True)[:most]
 
     def ended_gangs(self) -> Iterator[observed_gangs.ObservedGang]:
-        """Yield what the gangs were that have ended or were evicted, without their pods."""
+        """Yield the stored descriptions of finished and evicted gangs, which exclude their pods."""
         yield from self._ended.values()
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
-        """Remember the effects of an event."""
+        """Add each effect of a decision to the history of its gang."""
         for effect in follows:
             if isinstance(effect, effects.Refill) and not (effect.ranks or effect.shrunk):
-                continue  # pods have ended, and the others keep what they have
+                continue  # some pods finished, and the others keep their devices
             self._note(effect.gang.name, Entry(self.now(), type(effect).__name__, text(effect), effect.because))
 
     def written(self, timeline: timelines.Timeline, seconds: float) -> None:
-        """Remember that all pods were released."""
+        """Record that all pods of a gang were ungated."""
         self._note(
             timeline.key,
             Entry(self.now(), "Released", f"all pods ungated {seconds:.3f} s after the last one was created"),
@@ -83,12 +82,12 @@ class History(observers.Listener):
         self._note(timeline.key, Entry(self.now(), "RolledBack", problem))
 
     def ended(self, timeline: timelines.Timeline) -> None:
-        """Remember what a gang was of which something was decided."""
+        """Record the end of a gang that has a history, and store its description for later queries."""
         if timeline.workload is None or timeline.key not in self._entries:
             return
         last = self._entries[timeline.key][-1].what
         if last == effects.Wait.__name__ and not timeline.workload.members:
-            return  # it never had a pod: Kueue asks again for it
+            return  # it never had a pod, and Kueue will request the admission check again
         self._ended[timeline.key] = _remains(timeline.workload)
         if last != effects.Evict.__name__:
             self._note(timeline.key, Entry(self.now(), "Ended", _after(timeline)))
@@ -102,19 +101,19 @@ class History(observers.Listener):
 
 
 def _remains(workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
-    """Return what is kept of a gang that has ended. Most gangs request the same as others, and then share their roles."""
+    """Return a compact copy of a finished gang: without pods, and with interned roles, which many gangs share."""
     gang = workload.gang and replace(workload.gang, roles=_shared(workload.gang.roles))
     return replace(workload, gang=gang, members=(), of_jobs=_shared(workload.of_jobs))
 
 
 @functools.lru_cache(maxsize=256)
 def _shared(value: Hashable) -> Any:
-    """Return the first of equal values."""
+    """Intern a value: return the cached instance that equals it."""
     return value
 
 
 def _after(timeline: timelines.Timeline) -> str:
-    """Say how long a gang had its devices, as far as this leader saw it start."""
+    """Return the history text for a finished gang, with its run time if this leader started it."""
     if timeline.written is None:
         return "its pods are gone"
     minutes, seconds = divmod(int(time.monotonic() - timeline.written), 60)
@@ -123,7 +122,7 @@ def _after(timeline: timelines.Timeline) -> str:
 
 
 def text(effect: effects.Effect) -> str:
-    """Say what was decided."""
+    """Describe an effect of the decision machine in a sentence for the gang's history."""
     match effect:
         case effects.Start(_, placement):
             return gang_messages.placed(placement)

@@ -1,4 +1,4 @@
-"""What explanations read of the control loop."""
+"""The interface through which the explain API reads the control loop."""
 
 from collections.abc import Callable, Iterator
 from typing import Protocol
@@ -14,7 +14,7 @@ from scheduler.workloads import observed_gangs
 
 
 class LoopView(Protocol):
-    """The loop of one term; `ControlLoop` describes the members."""
+    """The members of `ControlLoop` that the explain API reads. That class documents them."""
 
     known: world.World
     view: gang_views.GangView

@@ -1,4 +1,4 @@
-"""Manifests as people hand them to ``kubectl apply``, read for the gangs in them; nothing of them exists in the cluster."""
+"""Parse a `kubectl apply` manifest and derive the gangs that it would create, without creating anything."""
 
 import copy
 import itertools
@@ -28,7 +28,7 @@ _Value = TypeVar("_Value")
 
 MAX_OBJECTS = 256
 MAX_VALUES = 200_000
-"""Values of a manifest, aliases expanded."""
+"""The maximum number of values in a document after alias expansion."""
 
 MAX_DEPTH = 64
 
@@ -41,12 +41,12 @@ WORKLOADS = {
     ("resource.k8s.io", "ResourceClaim"): "ResourceClaim",
     ("resource.k8s.io", "ResourceClaimTemplate"): "ResourceClaimTemplate",
 }
-"""What is read, by API group and kind, with the name that `outlines.Objects` has for it."""
+"""Maps each supported (API group, kind) to the kind name used by `outlines.Objects`."""
 
 SCORING_POLICY = ("muster.dev/v1alpha1", "ScoringPolicy")
 
 ONE_BY_ONE = ("Deployment", "ReplicaSet", "StatefulSet", "DaemonSet")
-"""Owners whose pods are placed one by one. Each pod is a gang; of a DaemonSet one is read."""
+"""Controllers whose pods each form their own gang. For a DaemonSet, a single pod is assumed."""
 
 SANDBOXES = ("Sandbox", "SandboxTemplate")
 """Objects of agent-sandbox that have a pod's template."""
@@ -57,26 +57,26 @@ LATER_LABELS = re.compile(r"job-name|controller-uid|((batch|apps|statefulset)\.k
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """Objects by what they are.
+    """The objects of a manifest, grouped by type.
 
     Attributes
     ----------
     objects : dict of (kind, namespace, name) to object
-        JobSets, Jobs, LeaderWorkerSets and PodGroups.
+        Workloads such as Jobs, JobSets, LeaderWorkerSets and PodGroups.
     named : dict of (namespace, name) to Claim
         ResourceClaims.
     ignored : tuple of str
-        Objects that say nothing about devices.
+        The names of objects that are irrelevant to device scheduling.
     written : dict of (namespace, name) to object
-        The `members` as they were sent.
+        The JSON of the pods in `members`.
     volumes : dict of (namespace, name) to str
-        PersistentVolumeClaims with their StorageClass, "" for the default.
+        The StorageClass of each PersistentVolumeClaim, or "" for the default.
     labelled : tuple of Pod
-        Namespace and labels of all pods and templates, also of ignored objects.
+        The namespace and labels of every pod and pod template, including those in ignored objects.
     looks_elsewhere : bool
-        An affinity may select pods of other namespaces than its own.
+        Whether an affinity term may select pods in other namespaces.
     policies : tuple of Document
-        ScoringPolicies, under which the gangs are tried.
+        ScoringPolicies to apply in the what-if.
     """
 
     objects: Mapping[tuple[str, str, str], JsonObject] = field(default_factory=dict)
@@ -91,18 +91,13 @@ class Manifest:
     policies: tuple[document.Document, ...] = ()
 
     def namespaces(self) -> set[str]:
-        """Return the namespaces of the objects that say something about devices."""
+        """Return the namespaces of the manifest's workloads, pods, claims and claim templates."""
         keys = {namespace for _, namespace, _ in self.objects}
         return keys | {pod.namespace for pod in self.members} | {key[0] for key in (*self.named, *self.templates)}
 
 
 def parse(body: bytes, namespace: str) -> Manifest:
-    """Read YAML or JSON; objects without a namespace are of `namespace`.
-
-    Raises
-    ------
-    BadInput
-    """
+    """Parse a YAML or JSON manifest, with `namespace` as the default namespace. Raises `BadInput`."""
     try:
         items = [item for top in _documents(body) for item in _objects(top)]
     except (yaml.YAMLError, ValueError, RecursionError) as problem:
@@ -120,14 +115,14 @@ def parse(body: bytes, namespace: str) -> Manifest:
 
 @dataclass(frozen=True, slots=True)
 class ManifestGang:
-    """A gang of a manifest.
+    """A gang derived from a manifest.
 
     Attributes
     ----------
-    workload : Workload
-        Its `gang` is not None. No members where an owner will make the pods.
+    workload : ObservedGang
+        Its `gang` is never None. It has no members if a controller would create the pods.
     specs : dict of request to dict of claim name to Spec
-        The claims of each kind of pod.
+        The claim specs for each distinct pod request.
     """
 
     workload: observed_gangs.ObservedGang
@@ -141,17 +136,14 @@ def gangs(
     compiled: fleet.Compiled,
     readable: Container[str] | None = None,
 ) -> list[ManifestGang]:
-    """Return the gangs that a manifest will make, in its order.
+    """Return the gangs that applying a manifest would create, in manifest order.
 
-    Templates, claims and owners that the manifest lacks are taken from the cluster. Its selectors find only the pods of
-    `readable` namespaces, None for all.
+    Templates, claims and owners missing from the manifest are looked up in the cluster. Pod selectors match only in
+    `readable` namespaces, or everywhere if that is None.
 
-    Raises
-    ------
-    BadInput
-        It has none, too many, or an object is not what its kind has to be.
+    Raises `BadInput` if there are no gangs, too many, or an object is invalid.
     """
-    supposed = copy.copy(known)  # reading a gang leaves notes in these parts
+    supposed = copy.copy(known)  # deriving a gang mutates the indexes replaced below
     supposed.gangs, supposed.indexed = known.gangs.for_question(), known.indexed.for_question(readable)
     reader = _Reader(manifest, supposed, replace(view, known=supposed), compiled, readable)
     asked: list[ManifestGang] = []
@@ -177,7 +169,7 @@ Job = Callable[[], Sequence[observed_gangs.ObservedGang]]
 
 @dataclass(slots=True, eq=False)
 class _Reader:
-    """Recognises the gangs of a manifest as `gang_views.GangView` does those of the cluster."""
+    """Derives gangs from a manifest, in the same way as `gang_views.GangView` derives them from the cluster."""
 
     manifest: Manifest
     known: world.World
@@ -187,7 +179,7 @@ class _Reader:
     templates: dict[observed_gangs.Identity, dict[str, pods.Pod]] = field(default_factory=dict)
 
     def jobs(self) -> Iterator[tuple[str, Job]]:
-        """Yield for each owner or group of pods its name and what recognises it."""
+        """For each workload or group of pods, yield a name for errors and a callable that derives its gangs."""
         for (kind, namespace, name), item in self.manifest.objects.items():
             operator = operators.registry().workloads.get(kind)  # a PodGroup makes no gang without pods
             for own in itertools.islice(operator.gangs(namespace, name, item), MAX_GANGS + 1) if operator else ():
@@ -226,7 +218,7 @@ class _Reader:
 
     @property
     def objects(self) -> outlines.Objects:
-        """Return the objects of the manifest, over those of the cluster."""
+        """An object lookup in which the manifest's objects override the cluster's."""
         return mirrored_objects.MirroredObjects(self.known, self._sent)
 
     def _sent(self, kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
@@ -235,8 +227,9 @@ class _Reader:
         return own or stored
 
     def asked(self, pod: pods.Pod) -> requests.PodRequest:
-        """Return what a pod asks for; no node suits one that has to wait for a volume or a Queue."""
-        uid = "" if self._may_get_company(pod) else pod.uid or "what-if"  # without one it may be the first of its kind
+        """Compute a pod's resource request and node constraints. A pod waiting for a volume or Queue matches no node."""
+        # without a UID, the pod's affinity need not match an existing pod
+        uid = "" if self._may_get_company(pod) else pod.uid or "what-if"
         try:
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
                 raise outlines.NotYet(queue)
@@ -248,7 +241,7 @@ class _Reader:
         return pod_requests.of(pod, self._specs(pod), self.known.device_classes(), self.known.live)
 
     def _may_get_company(self, pod: pods.Pod) -> bool:
-        """Return whether the affinity of a pod may be to pods that come with it, or that the caller may not read."""
+        """Return whether a pod's affinity might be met by other pods of the manifest, or in unreadable namespaces."""
         for meant in (term.pods for term in pod.affinity if not term.apart):
             readable = self.readable
             if readable is not None and (
@@ -262,7 +255,7 @@ class _Reader:
         )
 
     def _with_volumes(self, pod: pods.Pod) -> pods.Pod:
-        """Return a pod whose claims of the manifest are like those that are made from a pod."""
+        """Return the pod with the StorageClasses of the manifest's PVCs filled in, as for generic ephemeral volumes."""
         sent = self.manifest.volumes
         own = (
             replace(each, storage_class=sent.get((pod.namespace, each.claim), each.storage_class))
@@ -277,7 +270,7 @@ class _Reader:
         return pod_requests.asked(pod, named, templates)
 
     def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
-        """Return a gang of the latest job with the fleet's names of levels, and the rules between its pods."""
+        """Complete a gang that was just derived: resolve its level names, apply inter-pod rules, collect claim specs."""
         gang, templates = _whole(where, workload).gang, self.templates.get(workload.identity)
         seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
         context = self.view.context(self.compiled)
@@ -292,7 +285,7 @@ class _Reader:
 
 
 def _guarded(where: str, job: Callable[[], _Value]) -> _Value:
-    """Recognise; what the API server would have refused is reported as the manifest's fault."""
+    """Call `job`, and convert errors caused by invalid or missing objects into `BadInput` about `where`."""
     try:
         return job()
     except outlines.NotYet as missing:
@@ -306,7 +299,7 @@ def _guarded(where: str, job: Callable[[], _Value]) -> _Value:
 
 
 def _whole(where: str, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
-    """Return a gang of which enough is known."""
+    """Return `workload` unchanged, or raise `BadInput` if it is invalid or lacks the objects needed to form a gang."""
     if workload.problem:
         raise _bad(workload.problem, where)
     if workload.gang is None:
@@ -329,7 +322,7 @@ def _documents(body: bytes) -> Iterator[Any]:
 
 
 def _measure(document: object) -> None:
-    """Refuse a document whose aliases unfold to too much."""
+    """Raise `BadInput` if a document is too large or too deep after alias expansion."""
     count, level = 0, [document]
     for _ in range(MAX_DEPTH):
         below: list[Any] = []
@@ -357,7 +350,10 @@ def _objects(document: object) -> Iterator[JsonObject]:
 
 
 def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]:
-    """Return what an object makes that is read in its place: the Job of a CronJob, pods that are placed one by one."""
+    """Expand an object into what it would create: a CronJob's Job, or the device pods of a Deployment or similar.
+
+    Any other object is returned as it is.
+    """
     sandbox = item["kind"] in SANDBOXES and _group(item).endswith("agents.x-k8s.io")
     where = _where(item)
     try:
@@ -379,7 +375,7 @@ def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]
 
 
 def _warm(template: str, items: Iterable[JsonObject]) -> int:
-    """Return how many sandboxes of a template the warm pools of a manifest have; 1 where it has no such pool."""
+    """Sum the replicas of the SandboxWarmPools in `items` that use `template`, or return 1 if none does."""
     pools = [item["spec"] for item in items if item["kind"] == "SandboxWarmPool"]
     wanted = [pool.get("replicas") for pool in pools if pool["sandboxTemplateRef"]["name"] == template]
     return sum(outlines.amount(count, 1, "SandboxWarmPool", "spec.replicas") for count in wanted) if wanted else 1
@@ -391,14 +387,14 @@ def _copy(version: str, kind: str, template: JsonObject, owner: JsonObject, name
 
 
 def _asks_for_devices(spec: JsonObject) -> bool:
-    """Return whether a pod has claims, or resources that are not Kubernetes' own."""
+    """Return whether a pod spec has ResourceClaims or extended resource limits."""
     containers = [*spec["containers"], *(spec.get("initContainers") or ())]
     resources = [name for each in containers for name in ((each.get("resources") or {}).get("limits") or ())]
     return bool(spec.get("resourceClaims")) or any("/" in name for name in resources)
 
 
 def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
-    """Sort objects by what they are."""
+    """Validate and parse the objects, and group them by kind into a `Manifest`."""
     objects: dict[tuple[str, str, str], JsonObject] = {}
     members: list[pods.Pod] = []
     own: dict[mirror.Key, claims.Claim] = {}
@@ -435,7 +431,7 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
 
 
 def _looks_elsewhere(value: object) -> bool:
-    """Return whether a value has a term of affinity that names or selects namespaces."""
+    """Return whether a JSON value contains a pod affinity term with `namespaces` or `namespaceSelector`."""
     if isinstance(value, dict):
         own = "topologyKey" in value and ("namespaces" in value or "namespaceSelector" in value)
         return own or any(map(_looks_elsewhere, value.values()))
@@ -460,7 +456,7 @@ def _labelled(value: object, namespace: str) -> Iterator[pods.Pod]:
 
 
 def _part(value: object, name: str) -> JsonObject:
-    """Return a field that is an object, empty for anything else: ignored objects are not checked."""
+    """Return `value[name]` if both are dicts, else an empty dict. Ignored objects are not validated."""
     part = value.get(name) if isinstance(value, dict) else None
     return part if isinstance(part, dict) else {}
 
@@ -477,7 +473,7 @@ def _name(item: JsonObject) -> str:
 
 
 def _named(item: JsonObject, namespace: str) -> tuple[JsonObject, mirror.Key]:
-    """Return an object with namespace, name and a time of creation, and its key."""
+    """Return the object as if just created (name, namespace, UID, timestamp, no status or node), and its key."""
     metadata = item["metadata"]
     space, name = str(metadata.get("namespace") or namespace), _name(item)
     fresh = {

@@ -1,4 +1,4 @@
-"""Misspelt fields and annotations of a manifest: `kubectl apply` refuses them, or the gang runs without what they ask for."""
+"""Detect misspelt fields and annotations in a manifest, which would be rejected or silently ignored."""
 
 import difflib
 from collections.abc import Iterator, Mapping
@@ -45,7 +45,7 @@ _TYPES = {
     "Constraint": "distinctAttribute matchAttribute requests",
     "Selector": "cel",
 }
-"""Fields by type, each with the type of its value where that is looked into. Kubernetes 1.34 to 1.37."""
+"""The fields of each type in Kubernetes 1.34 to 1.37. `field:Type` means that the value is checked too."""
 
 FIELDS: Mapping[str, Mapping[str, str]] = {
     name: {field.partition(":")[0]: field.partition(":")[2] for field in text.split()} for name, text in _TYPES.items()
@@ -57,21 +57,21 @@ SPECS = {
     "ResourceClaim": "ClaimSpec",
     "ResourceClaimTemplate": "ClaimTemplateSpec",
 }
-"""The type of an object's `spec` by what it is."""
+"""The type of `spec` for each kind."""
 
 NEAR = 0.8
-"""Names less alike than this may be fields of a later Kubernetes."""
+"""The similarity from which an unknown name counts as a typo. Others may be fields of a newer Kubernetes."""
 
 
 def faults(kind: str, item: Mapping[str, Any], where: str) -> Iterator[bad_input.BadInput]:
-    """Yield a fault for each unknown field, annotation and label that is like a known one, with the name that was meant."""
+    """Yield an error with a suggestion for each field, annotation or label that looks like a typo of a valid one."""
     fields = {"apiVersion": "", "kind": "", "metadata": "Metadata", "spec": SPECS.get(kind, ""), "status": ""}
     return _below(item, fields, Place(where, ""))
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """An object, and the path of a field in it."""
+    """A location for error messages: an object's name and a field path within it."""
 
     where: str
     path: str
@@ -103,7 +103,7 @@ def _texts(entries: Any) -> dict[str, str]:
 
 
 def _nearest(name: str, fields: Mapping[str, str]) -> str:
-    """Return the field that was meant, "" if none is near; capitals are no difference."""
+    """Return the field most similar to `name`, ignoring case, or "" if none is close."""
     known = {field.lower(): field for field in fields}
     near = difflib.get_close_matches(name[:80].lower(), known, 1, NEAR)
     return known[near[0]] if near else ""

@@ -1,4 +1,4 @@
-"""Gangs that this process has never seen, or has forgotten: what the decision logs say of them."""
+"""Explain gangs from the decision logs when they are not in this process's memory."""
 
 import re
 from collections.abc import Iterator
@@ -11,13 +11,13 @@ from scheduler.record import gang_records
 from scheduler.workloads import observed_gangs, operators
 
 SEARCH_S = 10.0
-"""A client waits for 30 s."""
+"""The time limit for searching the logs. Clients time out after 30 s."""
 
 STEPS = 50
-"""The newest decisions that are listed."""
+"""The maximum number of history entries returned, counted from the newest."""
 
 OPERATORS = {each.prefix: each for each in operators.registry().gangs.values()}
-"""By what the names of their gangs begin with."""
+"""Operators by the prefix of their gang names."""
 
 SAID = {
     events.Bound.__name__: ("Released", "all pods ungated"),
@@ -29,7 +29,7 @@ SAID = {
 
 
 def identity(key: str) -> observed_gangs.Identity:
-    """Return whose gang a key is, as its name says it."""
+    """Infer a gang's namespace, owner kind and owner name from its key."""
     namespace, _, name = key.partition("/")
     operator = next((each for prefix, each in OPERATORS.items() if name.startswith(f"{prefix}-")), None)
     if operator is None:
@@ -41,25 +41,23 @@ def identity(key: str) -> observed_gangs.Identity:
 
 
 def explained(folder: Path, by: answer_types.Replica, namespace: str, kind: str, name: str) -> answer_types.Gang | None:
-    """Return the last run of a gang of a kind ("gang" for any) by its own name, or by that of its owner.
+    """Explain a gang's last run from the decision logs in `folder`, or return None if it is not there.
 
-    Raises
-    ------
-    TooLong
+    `name` is the gang's or its owner's, and the kind "gang" matches any. Raises `TooLong` if the search times out.
     """
     record = gang_records.find(folder, namespace, _patterns(kind, name), SEARCH_S)
     return None if record is None else _answer(record, folder, by)
 
 
 def _patterns(kind: str, name: str) -> list[str]:
-    """Return regular expressions of what a gang may be called."""
+    """Return regular expressions for the possible gang names, given the name of the gang or its owner."""
     named = re.escape(name)
     suited = (each for each in OPERATORS.values() if kind.lower() in ("gang", "gangplacement", each.kind.lower()))
     return [named, *("-".join(filter(None, (each.prefix, named, each.suffix))) for each in suited)]
 
 
 def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Replica) -> answer_types.Gang:
-    """Return a gang that has ended, with the devices that it had last."""
+    """Build the explanation of a finished gang from its log record, including its last placement."""
     owner, gang, placement = identity(record.key), record.gang, record.placement
     last = record.steps[-1]
     return answer_types.Gang(
@@ -96,7 +94,7 @@ def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Repl
 
 
 def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_types.Member]:
-    """Yield the pods by rank; their names are not in the log."""
+    """Yield the rank, node and GPUs of each pod in the last placement. The log has no pod names."""
     if record.placement is None:
         return
     nodes = gang_records.node_devices(folder, record.fleet)

@@ -1,4 +1,4 @@
-"""Why Muster can't allocate some GPUs: they have failed, or another program gives them out."""
+"""Classify the GPUs that Muster cannot allocate: failed, or managed by a device plugin or another driver."""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -24,15 +24,14 @@ HOLDERS = {
     own_taints.RENAMED: "in use under a former name",
     FOREIGN_MIG: "held by MIG instances that Muster did not create",
 }
-"""Muster's own taints that say who has a healthy GPU. Every other taint counts as a failure."""
+"""Descriptions of Muster's taints for healthy GPUs that are held elsewhere. Any other taint counts as a failure."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Unavailable:
-    """GPUs of each node as bits, (N,); a GPU is in the first of these that applies.
+    """Per-node bitmasks of unallocatable GPUs, of shape (N,). A GPU appears only in the first field that applies.
 
-    GPUs that a claim has for a virtual machine or under a former name, or that have foreign MIG instances, are in none:
-    they count as used.
+    GPUs passed through to a VM, claimed under a former name, or with foreign MIG instances count as used instead.
     """
 
     failed: Masks
@@ -41,16 +40,17 @@ class Unavailable:
 
     @property
     def every(self) -> Masks:
-        """Return the GPUs of all three kinds."""
+        """The union of the three bitmasks."""
         return self.failed | self.held_by_plugin | self.held_by_driver
 
 
 def of(
     compiled: fleet.Compiled, snapshot: snapshots.Snapshot, foreign: foreign_pods.ForeignPods | None = None
 ) -> Unavailable:
-    """Sort the tainted GPUs by cause. The snapshot alone can't: there a tainted GPU is taken, like one that a pod uses.
+    """Classify tainted GPUs as failed, held by a device plugin, or held by another driver.
 
-    What a device plugin can't allocate has failed; `foreign` knows which indices stand for that.
+    The snapshot alone cannot distinguish tainted from allocated GPUs. GPUs that a device plugin reports as not
+    allocatable count as failed, and `foreign` supplies their indices.
     """
     topology = snapshot.topology
     failed = snapshot.failed_gpus.copy()

@@ -1,1 +1,1 @@
-"""What the console shows beyond the answers for `kubectl muster`: the map, the lists, and what blocks a gang."""
+"""Queries that only the web console uses: the GPU map, the overview lists, and the blockers of a gang."""

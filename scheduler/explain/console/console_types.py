@@ -1,6 +1,6 @@
-"""Answers for the console.
+"""Response types for the web console.
 
-Those of every second are short rows: a fleet of 5,000 nodes has 40,000 devices.
+Responses that are polled every second use compact rows, because 5,000 nodes have 40,000 devices.
 """
 
 import msgspec

@@ -1,4 +1,4 @@
-"""Who has each device of the fleet, in versions: who looks on is sent only the nodes that have changed."""
+"""The console's map of GPU owners. It is versioned, so that clients receive only the nodes that changed."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -17,13 +17,13 @@ FREE, SHARED, OTHERS, HIDDEN = 0, -1, -2, -3
 HELD_BY_PLUGIN, HELD_BY_DRIVER = -4, -5
 
 REST_S, REST_STANDBY_S = 0.5, 10.0
-"""However many look on, the fleet is not gone through more often; a replica that stands by has to recognise every gang."""
+"""Minimum intervals between rebuilds of the map. A standby waits longer, because it must derive every gang."""
 
 Ints = NDArray[np.int64]
 
 
 class Origin(NamedTuple):
-    """What versions are comparable within: one replica's view of one fleet in one term."""
+    """The scope in which map versions are comparable: one replica, leadership term and topology generation."""
 
     identity: str
     leads: bool
@@ -33,13 +33,7 @@ class Origin(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class FleetMap:
-    """The map of one replica.
-
-    Attributes
-    ----------
-    version : int
-        Counts the changes.
-    """
+    """One replica's cached map of GPU owners. `version` increases with each rebuild."""
 
     clock: Callable[[], float] = time.monotonic
     version: int = 0
@@ -60,7 +54,7 @@ class FleetMap:
         name = f"{hash((origin, explainer.readable.limits)) & 0xFFFFFFFF:08x}"
         before, _, number = since.partition("-")
         is_known = before == name and number.isdecimal() and int(number) <= self.version
-        # Behind a proxy who follows the leader reaches other replicas now and then, and needs nothing from these.
+        # Behind a proxy, a client that follows the leader sometimes reaches a standby, which sends it no changes.
         whole = not is_known and (loop.leads or not since)
         after = int(number) if is_known else -1 if whole else self.version
         changed = np.flatnonzero(self._changed > after)
@@ -86,7 +80,7 @@ class FleetMap:
         )
 
     def _update(self, explainer: explain_gangs.Explain, origin: Origin) -> None:
-        """Take in what has changed, unless that was just done."""
+        """Rebuild the map and record which nodes changed, unless the cached map is current or was just rebuilt."""
         now, loop = self.clock(), explainer.loop
         seen, rest_s = (id(loop.compiled), loop.machine.snapshot.version), REST_S if loop.leads else REST_STANDBY_S
         if origin == self._origin and (seen == self._seen or now < self._looked_at + rest_s):
@@ -105,17 +99,17 @@ class FleetMap:
         self._rows = rows
 
     def _devices(self, loop: loop_views.LoopView, held: Sequence[placements.Placement]) -> Ints:
-        """Return of each node with GPUs whether it is open, its failed GPUs, and the owner of each GPU, (N, 2 + G)."""
+        """Return a row per GPU node, shape (N, 2 + G): schedulable flag, bitmask of failed GPUs, owner of each GPU."""
         self._number(held)
         snapshot = loop.machine.snapshot
         unavailable = unavailable_gpus.of(loop.compiled, snapshot, loop.machine.foreign)
         size = len(snapshot.topology.nodes), snapshot.topology.width
-        # A taint is a holder too: what it holds is unavailable, and no pod has it.
+        # Tainted GPUs are also recorded as foreign allocations, although no pod uses them.
         strange, tainted = loop.machine.foreign.grants(), unavailable.every
         others = owners([(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in strange], *size)
         numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in held)
         own = owners([(grant.node, grant.mask, number) for number, grants in numbered for grant in grants], *size)
-        # To a replica that stands by, all holders are strangers.
+        # A standby records all allocations as foreign, so an overlap does not mean sharing there.
         both = np.where((others != FREE) & loop.leads, SHARED, own)
         for masks, holder in (
             (unavailable.held_by_plugin, HELD_BY_PLUGIN),
@@ -126,7 +120,7 @@ class FleetMap:
         return rows[snapshot.topology.gpus > 0]
 
     def _number(self, held: Sequence[placements.Placement]) -> None:
-        """Give the gangs that hold devices numbers, which they keep."""
+        """Assign a stable number to each newly placed gang, and forget the gangs that are no longer placed."""
         tenants = {placement.gang.name: placement.gang.tenant for placement in held}
         for name in self._gangs.keys() - tenants.keys():
             del self._gangs[name]
@@ -137,14 +131,17 @@ class FleetMap:
 
 
 def current_placements(explainer: explain_gangs.Explain) -> list[placements.Placement]:
-    """Return where gangs are, as the leader decided it, or as a replica that stands by sees it."""
+    """Return the placements of all gangs: from the decision machine on the leader, from the mirror on a standby."""
     if explainer.loop.leads:
         return [holding.placement for holding in explainer.loop.machine.held]
     return [tracked.placement for tracked in explainer.seen() if tracked.placement is not None]
 
 
 def owners(held: Sequence[tuple[int, int, int]], nodes: int, width: int) -> Ints:
-    """Return who has each GPU, (N, G), from nodes, GPUs as bits, and owners."""
+    """Build a (nodes, width) array of GPU owners from (node, GPU bitmask, owner) triples.
+
+    A GPU without an owner is `FREE`, and one with several is `SHARED`.
+    """
     triples = np.array(held, dtype=np.int64).reshape(-1, 3)
     grants, gpus = np.nonzero(triples[:, 1, None] >> np.arange(width) & 1)
     places, holders = triples[grants, 0] * width + gpus, triples[grants, 2]
@@ -156,7 +153,7 @@ def owners(held: Sequence[tuple[int, int, int]], nodes: int, width: int) -> Ints
 
 
 def _domains(topology: topologies.Topology) -> list[console_types.MapDomain]:
-    """Return the domains right above the nodes with GPUs, in the order of the nodes."""
+    """Return the parent domains of the GPU nodes, in node order, each with its node count."""
     tree = topology.tree
     above = tree.parent[tree.vertex][topology.gpus > 0]
     starts = np.flatnonzero(np.diff(above, prepend=-2))
@@ -170,7 +167,7 @@ def _domains(topology: topologies.Topology) -> list[console_types.MapDomain]:
 
 
 def _machines(topology: topologies.Topology) -> list[console_types.MapMachine]:
-    """Return the kinds of nodes, in the order of their numbers."""
+    """Return the GPU count and NVLink pairs of each machine shape, indexed by shape number."""
     machines = [shape.machine for shape in topology.shapes]
     return [
         console_types.MapMachine(gpus=len(machine.gpus), joints=[(link.a, link.b) for link in machine.nvlinks])

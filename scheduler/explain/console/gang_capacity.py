@@ -1,4 +1,4 @@
-"""What would let a waiting gang start now."""
+"""Find the running gangs whose removal would let a waiting gang start now."""
 
 from collections.abc import Callable
 
@@ -10,11 +10,9 @@ from scheduler.placement.evictions import victim_search
 
 
 def room(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str) -> Callable[[], console_types.Room]:
-    """Return the job that searches; it is like that of a manifest with this gang alone.
+    """Return a callable that searches for the gangs to preempt so that the named waiting gang could start.
 
-    Raises
-    ------
-    NotFound, Ambiguous
+    It runs a what-if for that gang alone. Raises `NotFound` or `Ambiguous` unless exactly one gang matches.
     """
     tracked = explainer.find(namespace, kind, name)
     if tracked is None:

@@ -9,11 +9,9 @@ from scheduler.model import plugin_resources
 
 
 def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int]) -> console_types.Node:
-    """Return a node of the fleet, with the memory in use by the UUIDs of GPUs.
+    """Describe a node's GPUs and NVLinks for the console. `used_mib` is the memory usage by GPU UUID.
 
-    Raises
-    ------
-    NotFound
+    Raises `NotFound` if the node does not exist or Muster cannot use it.
     """
     loop = explainer.loop
     machine, compiled = loop.machine, loop.compiled
@@ -66,7 +64,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
 
 
 def memory(explainer: explain_gangs.Explain, used_mib: Mapping[str, int], problem: str) -> console_types.Memory:
-    """Return the memory in use of the GPUs of all nodes that have any."""
+    """Return each GPU's memory usage in percent, by node, or the reason why no metrics are available."""
     rows = [node.gpus for node in explainer.loop.machine.snapshot.topology.nodes if node.gpus]
     if not problem and not any(gpu.uuid in used_mib for gpus in rows for gpu in gpus):
         problem = "Prometheus has no memory metrics for the GPUs of this cluster"
@@ -75,5 +73,5 @@ def memory(explainer: explain_gangs.Explain, used_mib: Mapping[str, int], proble
 
 
 def _share(used: int | None, size: int) -> int:
-    """Return a part in per cent, -1 where it is not known."""
+    """Return `used` as a percentage of `size`, capped at 100, or -1 if unknown."""
     return -1 if used is None or not size else min(100, round(100 * used / size))

@@ -14,12 +14,9 @@ from scheduler.workloads import observed_gangs
 def overview(
     explainer: explain_gangs.Explain, most: int, recorded: Sequence[tuple[float, str]] = ()
 ) -> console_types.Overview:
-    """Return the news, of each kind at most so many.
+    """Build the console's overview: GPU and tenant usage, and at most `most` entries per list of gangs or decisions.
 
-    Parameters
-    ----------
-    recorded : sequence of (float, str)
-        When which gangs have ended by the decision log, newest first.
+    `recorded` holds (end time, gang key) pairs from the decision log, newest first.
     """
     loop, top = explainer.loop, explain_fleet.top(explainer, 0)
     waiting = [tracked for tracked in explainer.listed() if tracked.plan is None]
@@ -91,14 +88,14 @@ def _decisions(explainer: explain_gangs.Explain, most: int) -> list[console_type
 
 
 def _ended(explainer: explain_gangs.Explain, recorded: Sequence[tuple[float, str]]) -> list[console_types.EndedGang]:
-    """Return the gangs that have ended and did not come back, newest first."""
+    """List finished gangs that were not recreated, newest first: from memory, then from the decision log."""
     there = {tracked.key for tracked in explainer.seen()}
     last = [(explainer.past.of(workload.identity.key)[-1], workload) for workload in explainer.past.ended_gangs()]
     shows = explainer.readable.shows
     last = [pair for pair in last if pair[1].identity.key not in there and shows(pair[1].identity.key)]
     last.sort(key=lambda pair: pair[0].at, reverse=True)
     known = there | {workload.identity.key for _, workload in last}
-    earlier = {key: at for at, key in reversed(recorded) if key not in known and shows(key)}  # the last end of each
+    earlier = {key: at for at, key in reversed(recorded) if key not in known and shows(key)}  # each gang's last end
     remembered = [
         _ended_gang(entry.at.timestamp(), each.identity, each.gang, _place(explainer.past.of(each.identity.key)))
         for entry, each in last
@@ -123,6 +120,6 @@ def _ended_gang(
 
 
 def _place(entries: Sequence[history.Entry]) -> str:
-    """Return where a gang was last, or what was said of one that never started."""
+    """Return the history text of a gang's last placement, or of its last entry if it never started."""
     places = [entry.text for entry in entries if entry.what in ("Start", "Refill")]
     return (places or [entry.text for entry in entries])[-1]
