@@ -1,6 +1,7 @@
-"""Finds annotations of a gang that have no effect.
+"""Find annotations of a gang that have no effect.
 
-The webhook refuses misspelt ones; this is for gangs that came past it: a policy gates their pods, or it did not answer.
+The webhook rejects misspelt annotations. This covers gangs that bypassed it, because an admission policy gated their
+pods or the webhook was unavailable.
 """
 
 from scheduler.cluster import world
@@ -12,7 +13,7 @@ from scheduler.workloads.groups import unread_keys
 
 
 def unread(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
-    """Return a sentence for each annotation of the gang's pods and owners that is not read."""
+    """Return a warning for each annotation on the gang's pods and owners that Muster ignores."""
     members = [member.pod for member in workload.members]
     texts = {
         text

@@ -1,4 +1,4 @@
-"""The words for advance reservations: why one is refused, and why a gang can't use its nodes."""
+"""Messages about advance reservations: why one is refused, and why a gang cannot use reserved nodes."""
 
 import datetime
 from collections.abc import Sequence
@@ -7,7 +7,7 @@ from scheduler.messages import wording
 from scheduler.model import names, reasons
 
 NAMED = 4
-"""Reservations, nodes and gangs that are named."""
+"""The maximum number of reservations, nodes or gangs listed in a message."""
 
 PROTECTIONS = {
     "NotPreemptible": "not preemptible",
@@ -15,7 +15,7 @@ PROTECTIONS = {
     "MinRuntime": "within its minimum runtime",
     "CooldownOrTerminating": "in its cooldown, or its pods do not terminate",
 }
-"""Why a gang stays on reserved nodes, by the codes of `calendars.protection`."""
+"""Descriptions of why a gang cannot be evicted from reserved nodes, by `calendars.protection` code."""
 
 
 def moment(at_s: float) -> str:
@@ -28,7 +28,7 @@ def moment(at_s: float) -> str:
 
 
 def excluding(name: str, nodes: int, tenant: str, start: float | None, end: float) -> str:
-    """Say that a reservation keeps a gang off some nodes; `start` is None once it has started."""
+    """Format the message that a Reservation excludes a gang from its nodes. `start` is None once it is active."""
     held = (
         f"Reservation {name} holds {reasons.counted(nodes, 'node')} for {'another tenant' if tenant else 'maintenance'}"
     )

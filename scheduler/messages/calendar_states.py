@@ -1,4 +1,4 @@
-"""What has become of each advance reservation, for its status, ``kubectl muster calendar``, the console and replays."""
+"""The current state of advance reservations, for their status, `kubectl muster calendar`, the console and replays."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -13,16 +13,16 @@ Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """One reservation now. Times, tenant and nodes are those that it has booked, else those that it asks for.
+    """The current state of a Reservation. Times, tenant and nodes come from its booking, or else from its spec.
 
     Attributes
     ----------
     gpus : int
-        Of those of its nodes that are in the cluster now.
+        The GPU count of its nodes that are currently in the cluster.
     reason, refusal : str
-        Code and words of why it does not have what it asks for; "" if it does.
+        The reason code and message if the spec is not satisfied, else "".
     blocked_by : tuple of str
-        Gangs on its nodes that may not be evicted, each with why.
+        The gangs on its nodes that may not be evicted, each with the reason.
     """
 
     name: str
@@ -38,7 +38,7 @@ class State:
 
     @property
     def message(self) -> str:
-        """Return what an administrator has to know; "" if all is well."""
+        """The status message: why the reservation is refused and which gangs block it, or ""."""
         blocked = reasons.some(self.blocked_by, calendar_messages.NAMED)
         return "; ".join(filter(None, (self.refusal, blocked and f"gangs on its nodes may not be evicted: {blocked}")))
 
@@ -66,5 +66,5 @@ def of(state: machine_state.MachineState, entry: reserved_capacity.Entry, now: f
 
 
 def every(state: machine_state.MachineState, now: float) -> list[State]:
-    """Return the states of all reservations, by their start."""
+    """Return the states of all reservations, sorted by start time."""
     return sorted((of(state, each, now) for each in state.calendar.entries.values()), key=lambda each: each.start)

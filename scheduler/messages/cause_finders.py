@@ -1,6 +1,7 @@
-"""The finders of causes that the decision machine can't see, in the order in which users read them.
+"""The registry of finders: functions that explain a gang's wait with causes the decision machine cannot see.
 
-To add a cause, write a module with a finder and its wording (see `quota_advice`), and list the finder here.
+They are listed in message order. To add a cause, write a module with a finder and its wording (see `quota_advice`), and
+list the finder here.
 """
 
 from collections.abc import Iterable
@@ -28,7 +29,7 @@ REMEDIES: tuple[waits.Finder, ...] = (
     silent_nodes.without_devices,
     operator_advice.assignment,
 )
-"""What has narrowed the nodes of a gang or enlarged its request; these apply whether it waits or is rejected."""
+"""Finders for constraints that narrow a gang's nodes or enlarge its request, for waiting and rejected gangs."""
 
 
 def _remedies(wait: waits.Wait) -> tuple[Cause, ...]:
@@ -59,5 +60,5 @@ REJECTED: tuple[waits.Finder, ...] = (_remedies, empty_domains.of_rejection)
 
 
 def find(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
-    """Return the causes that some finders add to a refusal."""
+    """Run the finders on a waiting gang, and return all of their causes in order."""
     return tuple(cause for finder in finders for cause in finder(wait))

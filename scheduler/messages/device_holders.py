@@ -1,4 +1,4 @@
-"""Finds who holds the devices a gang lacks, where no list of gangs shows it: a claim may ask for one GPU, or have no gang."""
+"""Find holders of the devices that a waiting gang needs, such as orphaned claims, that no gang listing shows."""
 
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,10 +21,10 @@ from scheduler.snapshot import admissions, snapshots
 Grants = Sequence[snapshots.Grant]
 
 FEW = 4
-"""So many are named; a gang for which more GPUs suit waits for any of them."""
+"""The maximum number of holders listed, and the most matching GPUs that still count as few."""
 
 LACKING = frozenset({reasons.Reason.GPUS, reasons.Reason.SHAPE, reasons.Reason.PARTITION, reasons.Reason.DOMAIN})
-"""Reasons to wait that GPUs would end."""
+"""Rejection reasons that more free GPUs would resolve."""
 
 CPU_OR_MEMORY = frozenset({reasons.Reason.CPU, reasons.Reason.MEMORY})
 
@@ -39,7 +39,11 @@ def _few(count: int, total: int, held: Iterable[tuple[str, str, Sequence[str]]])
 
 
 def _unused(claim: str, reserved: bool, deleting: bool) -> str:
-    """kube-controller-manager frees a claim when it takes the last user off itself, or when one without users is deleted."""
+    """Format the message and remedy for an allocated ResourceClaim that no pod uses.
+
+    kube-controller-manager deallocates a claim only when it removes the last consumer itself, or when a claim without
+    consumers is deleted.
+    """
     remedy = "it is being deleted, which kube-controller-manager has to finish" if deleting else "delete it"
     if reserved:
         remedy = "delete the consumers in status.reservedFor" + (
@@ -71,7 +75,7 @@ wording.define(
 
 @waits.when({reasons.Reason.GPUS})
 def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the GPUs that suit a gang, if these are a few of many, and the pods that have them."""
+    """If at most `FEW` of the cluster's GPUs match a gang's request, yield a cause that names their holders."""
     [first, *others], fleet = gang.roles, wait.machine.snapshot.topology
     by_gpu = first.request.kind in (requests.RequestKind.WHOLE, requests.RequestKind.SHARE)
     if others or alternatives.exist(gang) or not by_gpu:
@@ -94,9 +98,9 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when()
 def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield that the devices which the claims of a gang select could never hold it.
+    """Yield a cause if too few devices match a gang's claim selectors, even in an empty cluster.
 
-    The machine takes them for excluded domains, which come and go, and so lets the gang wait.
+    The decision machine treats such selectors as temporary exclusions, so it queues the gang instead of rejecting it.
     """
     machine, asked = wait.machine, [role.request for role in gang.roles]
     selects = any(pod.nodes.closed or pod.gpu_parts for pod in asked)
@@ -113,7 +117,7 @@ def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when(LACKING)
 def unused_claims(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return the claims with GPUs that suit a gang which no pod uses, or whose pods are preempted for nobody."""
+    """Return causes for claims that hold GPUs the gang could use, and are unused or shared by non-preemptible pods."""
     known, fleet = wait.known, wait.machine.snapshot.topology
     if not (known.standalone or known.unreleased):
         return ()
@@ -132,7 +136,10 @@ def unused_claims(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 
 @waits.when(LACKING)
 def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the gangs that hold GPUs for pods which do not exist, those first that give them back first."""
+    """Yield causes for matching GPUs that are reserved for other gangs' missing pods, earliest expiry first.
+
+    For a Kueue admission check, also report matching GPUs of terminating pods.
+    """
     machine, until = wait.machine, wait.reserved_until
     if wait.refusal.ends_soon:
         return
@@ -140,7 +147,7 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     yield from itertools.islice(_holding(machine, gang, for_kueue, until), FEW)
     idle = {key: wait.idle[key] for key in sorted(wait.idle) if key in machine.held}
     yield from itertools.islice(_holding(machine, gang, idle, {}), FEW)
-    # An answer to Kueue stands for longer than terminating pods do.
+    # The admission check's message outlasts the terminating pods.
     ending = map(machine.foreign.taken, machine.foreign.ending) if wait.for_kueue else ()
     if grants := [grant for grant in ending if grant and grant.mask]:
         suiting = _suiting(machine, gang) * admissions.of_any_pod(machine.scoring.topology, gang).lasting
@@ -150,13 +157,13 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when({reasons.Reason.RESOURCE})
 def published_twice(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return that a claim has a device which several nodes publish."""
+    """Return a cause if the gang needs a device that several nodes publish and a claim already holds."""
     return wording.note(foreign_devices.doubles_text(wait.known, gang))
 
 
 @waits.when(CPU_OR_MEMORY)
 def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a member without devices on a node that has free GPUs for the gang."""
+    """Yield a cause if one of the gang's own device-less pods uses CPU or memory on a node with free matching GPUs."""
     row = wait.machine.scoring.topology.row
     bound = [pod for pod in wait.companions if pod.node in row and (pod.cpu_milli or pod.memory_mib)]
     free = wait.machine.snapshot.free_mask & _suiting(wait.machine, gang) if bound else ()
@@ -167,7 +174,7 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _holding(
     machine: decision_machine.Machine, gang: gangs.Gang, held: Mapping[str, Grants], until: Mapping[str, float]
 ) -> Iterator[Cause]:
-    """Yield the other gangs that hold GPUs which suit a gang."""
+    """Yield a `ReservedGPUs` cause for each other gang in `held` with GPUs that `gang` could use."""
     suiting = _suiting(machine, gang) if held else ()
     for key, grants in held.items():
         own = (grant for grant in grants if key != gang.name and grant.mask & int(suiting[grant.node]))
@@ -176,14 +183,17 @@ def _holding(
 
 
 def _suiting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.uint32]:
-    """Return by node the GPUs that some pod of a gang could have."""
+    """Return, for each node, the bitmask of GPUs that match any of the gang's requests, free or not."""
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     suiting: NDArray[np.uint32] = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])
     return suiting
 
 
 def _unreleased(known: world.World, claim: claims.Claim) -> Cause | None:
-    """Return that a claim outlives its pods; None while one of them terminates, which is reported for that pod."""
+    """Return a cause if a claim is still allocated after all its pods have finished, else None.
+
+    A pod that is still terminating is reported separately.
+    """
     users = map(known.pod_of, claim.reserved or (claim.owner.uid,))
     if any("/" in user for user in claim.reserved) or any(pod is not None and not pod.finished for pod in users):
         return None
@@ -191,7 +201,7 @@ def _unreleased(known: world.World, claim: claims.Claim) -> Cause | None:
 
 
 def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause | None:
-    """Return why a claim keeps its devices; None where it is about to be free, or one gang has it as any other."""
+    """Return a cause if a claim stays allocated without pods, or is shared by gangs that cannot all be preempted."""
     known, held = wait.known, wait.machine.held
     users = [pod for pod in map(known.pod, known.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
@@ -200,7 +210,7 @@ def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause 
         return unused if stays else None
     shared = len({known.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
     holders = filter(None, (known.holders.get(pod.uid) for pod in users))
-    # A holder that the machine has no more was evicted by the decision that is being reported.
+    # A holder missing from the machine was evicted by the decision being reported.
     leaves = any(name not in held or held[name].gang.preemptible for name in holders)
     leaves |= any(pod.evicted or pod.uid in known.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
@@ -209,7 +219,7 @@ def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause 
 
 
 def _users(known: world.World, node: str) -> dict[str, list[str]]:
-    """Return who has the devices of a node, by device."""
+    """Map each allocated device of a node to the pods that use it, or to its claim if no pod does."""
     users: dict[str, list[str]] = {}
     for claim in known.on_pool.get(node, {}).values():
         named = [f"pod {space}/{name}" for space, name in known.gangs.users(claim) if known.pod((space, name))]

@@ -1,4 +1,4 @@
-"""Domains that a topology spread counts although its pods can't run there: they keep the pods out of all others."""
+"""Explain waits caused by a topology spread: an unusable or full domain caps the pods in all other domains."""
 
 import itertools
 from collections import Counter
@@ -17,10 +17,10 @@ from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import admissions
 
 NAMED = 3
-"""Domains that are named."""
+"""The maximum number of domains listed in a message."""
 
 LOOKED_AT = 16
-"""Nodes of such domains of which it is said what keeps pods off them."""
+"""The maximum number of nodes in full domains that are examined for reasons."""
 
 STARTING = (
     "node.kubernetes.io/not-ready",
@@ -28,7 +28,7 @@ STARTING = (
     "karpenter.sh/unregistered",
     "startup-taint.cluster-autoscaler.kubernetes.io/",
 )
-"""So begin the taints of a node that starts. A spread that left it out would put volumes into the other domains for good."""
+"""Prefixes of node startup taints. Ignoring such nodes in a spread would permanently skew volume placement."""
 
 
 def _unusable(domains: Iterable[tuple[str, node_admission.Taint | None]], starting: bool) -> str:
@@ -60,14 +60,14 @@ wording.define(
 
 @waits.when()
 def counted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return the domains by which a spread holds back a gang, or those of its pods that wait."""
+    """Return the topology spread cause, if any, that blocks a waiting gang or the pending pods of a running gang."""
     waiting = {member.role for member in wait.workload.members if not member.pod.place} if wait.planned else ()
     return filter(None, [emptiest(wait.known, wait.machine, gang, wait.refusal, waiting)])
 
 
 @waits.when({reasons.Reason.SPREAD})
 def of_rejection(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return the same for a gang that can never start."""
+    """Return the topology spread cause, if any, of a permanently rejected gang."""
     return filter(None, [emptiest(wait.known, wait.machine, gang, wait.refusal, ())])
 
 
@@ -78,7 +78,10 @@ def emptiest(
     refusal: reasons.Rejection,
     waiting: Container[str],
 ) -> Cause | None:
-    """Return the emptiest domains of a spread if no pod fits there; where some pods run, `waiting` has the others' roles."""
+    """Explain why a topology spread blocks a gang: too few domains, or the emptiest domains are unusable or full.
+
+    For a partly running gang, `waiting` holds the roles of its pending pods. Returns None if no spread is the cause.
+    """
     fleet, limit = machine.snapshot.topology, pinned(machine, gang)
     few = _too_few(known, machine, gang) if limit or refusal.reason is reasons.Reason.SPREAD else None
     if few or limit:
@@ -110,9 +113,9 @@ def emptiest(
 
 
 def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
-    """Return that a spread has fewer domains than its `minDomains`."""
+    """Return a cause if one of the gang's topology spreads has fewer domains than its `minDomains`."""
     fleet, members = machine.snapshot.topology, known.gangs.members(gang.name)
-    # A pinned pod has a spread over nodes only as a limit for each node.
+    # For a pinned pod, a hostname spread is represented only as a per-node limit.
     of_nodes = {rule.group: rule.wanted for pod in members for rule in pod.loose_rules if rule.level == levels.HOSTNAME}
     for rule in (rule for rule in gang.balances if rule.skew and not rule.soft):
         wanted = of_nodes.get(rule.group, 0) if rule.most else rule.wanted
@@ -124,7 +127,7 @@ def _too_few(known: world.World, machine: decision_machine.Machine, gang: gangs.
 
 
 def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
-    """Return the values without capacity, where a gang is refused for its spread over a label that is no level."""
+    """If a spread over a label that is not a topology level blocks a gang, return a cause naming the full values."""
     for rule in (
         rule for rule in gang.label_rules if rule.kind == "even" and rule.label == refusal.fact("LabelRule", "label")
     ):
@@ -138,14 +141,14 @@ def _of_label(machine: decision_machine.Machine, gang: gangs.Gang, refusal: reas
 def _own_nodes(
     known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, rule: gangs.Balance
 ) -> list[str]:
-    """Return the node of each pod of a gang that runs, if a rule counts them all."""
+    """Return the node of each of the gang's running device pods, or nothing if `rule` covers only some roles."""
     members = known.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
     running = (pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting))
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
 
 def pinned(machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
-    """Return the limit for each node that a pin adds to a spread with `minDomains`, if it leaves a gang too little."""
+    """Return a cause if the gang cannot fit under the per-node limit that `minDomains` implies for pinned pods."""
     for rule in (rule for rule in gang.balances if rule.skew and rule.most):
         counts = domain_counts.counter(gang, rule, machine.held, machine.snapshot.topology).pods
         needed = 1 if rule.for_roles else gang.minimum
@@ -155,7 +158,7 @@ def pinned(machine: decision_machine.Machine, gang: gangs.Gang) -> Cause | None:
 
 
 def _full(machine: decision_machine.Machine, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
-    """Return the first of the emptiest domains that have capacity for no pod of a gang."""
+    """Return up to `NAMED` domains that have `least` matching pods and no capacity for any pod of the gang."""
     held = machine.snapshot.topology.tree.sums(_fitting(machine, gang))
     return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
 
@@ -170,7 +173,7 @@ def _fitting(machine: decision_machine.Machine, gang: gangs.Gang) -> NDArray[np.
 
 
 def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) -> Iterator[str]:
-    """Yield what keeps the pods of a gang off a node now: their rules, or else what it lacks."""
+    """Yield phrases on why the gang's pods cannot use a node: unmet node requirements, or else missing resources."""
     fleet, snapshot = machine.snapshot.topology, machine.open_to(gang)
     node = fleet.nodes[row]
     labels = dict(node.labels)
@@ -192,7 +195,10 @@ def _obstacles(machine: decision_machine.Machine, gang: gangs.Gang, row: int) ->
 def _barriers(
     known: world.World, machine: decision_machine.Machine, gang: gangs.Gang, nodes: NDArray[np.bool_]
 ) -> list[node_admission.Taint | None]:
-    """Return the taint that keeps a gang off each of some nodes, or None for a lack of GPUs; nothing if one is usable."""
+    """For each node in the mask, return the taint that excludes the gang, or None if the node has no GPUs.
+
+    The list is empty if any of the nodes is usable.
+    """
     fleet, asked = machine.snapshot.topology, [role.request for role in gang.roles]
     barriers = []
     for row in np.flatnonzero(nodes).tolist():

@@ -1,4 +1,4 @@
-"""The Events that the control loop records by itself: about pods that it deletes or can't ungate, and about devices."""
+"""Messages of the control loop's own Events: about pods that it deletes or cannot ungate, and about devices."""
 
 from collections.abc import Sequence
 
@@ -11,10 +11,10 @@ from scheduler.objects.pods import Pod
 from scheduler.workloads.groups import group_objects
 
 NAMED = 3
-"""Pods that an Event names."""
+"""The maximum number of pods listed in an Event."""
 
 GATED = "Scheduling is blocked due to non-empty scheduling gates"
-"""What the API server writes in the condition PodScheduled of a gated pod."""
+"""The message that the API server puts in the PodScheduled condition of a gated pod."""
 
 REMEDY = (
     "apply deploy/scheduler/ownership.yaml, or have the driver publish the taint; "
@@ -25,12 +25,12 @@ CURE = "delete one of the pods; the driver serves only the claim that was prepar
 
 
 def still_gated(error: str) -> str:
-    """Say that the gate of a pod could not be removed."""
+    """Format the message that a pod's scheduling gate could not be removed."""
     return f"the scheduling gate {names.GATE} can't be removed from the pod: {error}"
 
 
 def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
-    """Say that nobody enforces the required level of a PodGroup."""
+    """Format the warning that a PodGroup's required topology level is not enforced for a pod without Muster's devices."""
     return (
         f"the required level of {group.where} applies only to pods whose devices Muster allocates, not to pods such "
         f"as {pod.name}; keep these together with a required pod affinity"
@@ -38,7 +38,7 @@ def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
 
 
 def replaced(gang: TrackedGang, lost: Sequence[Pod], left: bool) -> str:
-    """Say that pods are deleted whose nodes have `left` the cluster, or else are unschedulable."""
+    """Format the message for pods deleted because their nodes were removed (`left`) or are unschedulable."""
     nodes = ", ".join(sorted({pod.place or "a node that is gone" for pod in lost}))
     count = gang_messages.deleted(gang, lost)
     unmade = gang_messages.ONE_NOT_REMADE if len(lost) == 1 else gang_messages.NOT_REMADE
@@ -47,7 +47,7 @@ def replaced(gang: TrackedGang, lost: Sequence[Pod], left: bool) -> str:
 
 
 def missed_webhook(missed: Sequence[Pod]) -> str:
-    """Say that pods are deleted which have neither claims nor the gate."""
+    """Format the message for pending pods deleted because they were created without Muster's webhook."""
     named = reasons.first([pod.name for pod in missed], 3)
     why = "it did not answer, or the namespace was labelled or Muster upgraded later"
     return (
@@ -57,14 +57,14 @@ def missed_webhook(missed: Sequence[Pod]) -> str:
 
 
 def driverless(gang: TrackedGang, stuck: Sequence[Pod]) -> str:
-    """Say that bound pods are deleted whose driver has gone before they started."""
+    """Format the message for bound pods deleted because their node's DRA driver disappeared before they started."""
     nodes = ", ".join(sorted({pod.node for pod in stuck}))
     why = f"{gang_messages.NO_DRIVER} {nodes}, so no pod with claims can start there"
     return f"{gang_messages.deleted(gang, stuck)}, to be recreated: {why}"
 
 
 def evicted_on_time(gang: TrackedGang, effect: effects.Evict, stopped: bool) -> str:
-    """Say which time limit or reservation evicts a gang, and what follows."""
+    """Format the message for a gang evicted by a time limit or Reservation, including whether it will restart."""
     why = f"Reservation {effect.detail} has started on its nodes"
     if effect.reason is effects.Eviction.TIME_LIMIT:
         why = f"it has reached its time limit of {effect.detail}"
@@ -75,13 +75,13 @@ def evicted_on_time(gang: TrackedGang, effect: effects.Evict, stopped: bool) -> 
 
 
 def shrunk(gang: TrackedGang, spare: Sequence[Pod], reason: effects.Eviction) -> str:
-    """Say that a gang gives up pods for another one."""
+    """Format the message that an elastic gang's pods above its minimum are preempted."""
     some = reasons.first([pod.name for pod in spare], NAMED)
     return f"pods above the minimum are deleted ({some}): {gang_messages.shrunk(reason, len(gang.ranked))}"
 
 
 def stale_subgroup(subgroup: str, rest: Sequence[Pod]) -> str:
-    """Say that the remaining pods of a subgroup are deleted."""
+    """Format the message that a subgroup's remaining pods are deleted because it is below its minimum."""
     some = reasons.first([pod.name for pod in rest], NAMED)
     return (
         f"subgroup {subgroup} is below its minimum while other gangs wait, so its pods are deleted ({some}); it "
@@ -90,7 +90,7 @@ def stale_subgroup(subgroup: str, rest: Sequence[Pod]) -> str:
 
 
 def unowned(own: Sequence[str]) -> str:
-    """Say which devices of a node lack the ownership taint."""
+    """Format the warning that the devices in `own` lack Muster's ownership taint."""
     return (
         f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} the taint "
         f"{ownership.TAINT}: any pod can be allocated them; {REMEDY}"
@@ -98,5 +98,5 @@ def unowned(own: Sequence[str]) -> str:
 
 
 def given_twice(conflict: double_allocation.Conflict) -> str:
-    """Say which claims have the same device."""
+    """Format the warning that a device is allocated to several claims."""
     return f"device {conflict.device} is allocated twice, to {', '.join(conflict.claims)}: {conflict.why}; {CURE}"

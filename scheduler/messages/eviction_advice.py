@@ -1,4 +1,4 @@
-"""Finds why a gang waits beside lower-priority gangs or borrowers although Muster preempts for others."""
+"""Explain why a waiting gang does not preempt lower-priority gangs or gangs that borrow quota."""
 
 import time
 from collections.abc import Iterable, Iterator, Sequence, Set
@@ -17,7 +17,7 @@ from scheduler.workloads.groups import batch_pod_groups
 Reason = reasons.Reason
 
 NAMED = 3
-"""Gangs that are named."""
+"""The maximum number of gangs listed in a message."""
 
 LACKS_ROOM = reasons.SHORTAGES | {Reason.DOMAIN}
 
@@ -70,7 +70,7 @@ wording.define(
 
 @waits.when()
 def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
-    """Return the gangs that stay although a gang needs their capacity, or else why preemption would not help."""
+    """Return the causes why preemption does not start a gang: the victims are protected, or it would not help."""
     staying = [*_lower_priority(wait, gang)] or [*_borrowers(wait, gang)]
     staying += [*_by_pod_priority(wait, gang), *_cooling(wait, gang)]
     return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
@@ -78,13 +78,13 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 
 @waits.when()
 def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the PodDisruptionBudget that forbids a restart by which a gang would get all its pods."""
+    """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
     if wait.budgets and wait.machine.fits_without(gang, (), (gang.name,)):
         yield Cause.of("RestartForbidden", budget=wait.budgets[0])
 
 
 def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield that pods without devices would be preempted for a gang if its pods had the priority of their group."""
+    """Yield a cause if the gang could preempt device-less pods for CPU or memory, had its pods the gang's priority."""
     machine, refusal = wait.machine, wait.refusal
     if refusal.reason not in (Reason.CPU, Reason.MEMORY) or not gang.preempts or refusal.permanent:
         return
@@ -97,7 +97,7 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield for how long lower-priority gangs may go first, where some run on the nodes of a gang that preempts nobody."""
+    """Yield a cause stating how long lower-priority gangs may overtake a non-preempting gang in the `quick` queue."""
     machine = wait.machine
     entry, config = machine.queue.waiting.get(gang.name), machine.config
     if entry is None or config.mode != "quick" or (config.preempt and gang.preempts):
@@ -108,7 +108,7 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the CPU or memory that a gang which lacks GPUs would still lack after every possible preemption."""
+    """Yield a cause if a gang that lacks GPUs would still lack CPU or memory after every possible preemption."""
     machine = wait.machine
     if wait.refusal.reason is not Reason.GPUS or not (machine.config.preempt and gang.preempts):
         return
@@ -121,7 +121,7 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield why the next pod of an elastic gang waits, where the refusal is of all that wait."""
+    """Yield causes why a running elastic gang cannot grow. The rejection itself covers all pending pods together."""
     machine, members, lacks_quota = wait.machine, wait.workload.members, wait.refusal.reason is Reason.QUOTA
     if gang.name not in machine.held or not (lacks_quota or wait.refusal.reason in LACKS_ROOM):
         return
@@ -147,7 +147,7 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the lower-priority gangs on the nodes of a gang that it may not preempt, unless it would wait anyway."""
+    """Yield a cause naming lower-priority gangs that the gang may not preempt, if it would fit without them."""
     machine, members = wait.machine, [member.pod for member in wait.workload.members]
     if not (machine.config.preempt and _lacks_capacity(wait, gang)):
         return
@@ -167,7 +167,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the gangs that keep what they borrow from one within its own quota, unless it would wait anyway."""
+    """Yield a cause naming the quota borrowers that cannot be preempted, if they block a gang within its own quota."""
     machine, refusal, lacks_quota = wait.machine, wait.refusal, wait.refusal.reason is Reason.QUOTA
     if not machine.config.preempt or not (lacks_quota or refusal.reason in LACKS_ROOM) or gang.name in machine.held:
         return
@@ -178,7 +178,7 @@ def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return other.as_victim > gang.priority or not other.preemptible
 
     others = (each.counted() for each in sorted(machine.held, key=lambda each: -each.decision))
-    # As where victims are chosen, the gangs that stay are the first to count for their tenant's own quota.
+    # As in victim selection, protected gangs are charged to their tenant's nominal quota first.
     borrowed = machine.ledger.borrowed(sorted(others, key=lambda other: (stays(other), other.priority)), by=gang)
     names = {other.name for other in borrowed if stays(other) and not machine.held[other.name].ending}
     every = {other.name for other in borrowed} | {each.gang.name for each in machine.held if each.ending}
@@ -189,7 +189,7 @@ def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the gangs that may be preempted for one after their cooldown or minimum runtime, unless it would wait anyway."""
+    """Yield causes naming victims protected by a cooldown or minimum runtime, if preemption would let the gang fit."""
     machine = wait.machine
     if not (machine.config.preempt and gang.preempts and _lacks_capacity(wait, gang)):
         return
@@ -209,7 +209,7 @@ def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _on_its_nodes(
     machine: decision_machine.Machine, gang: gangs.Gang, others: Iterable[holdings.Holding], up: bool = False
 ) -> list[gangs.Gang]:
-    """Return those of some gangs that have a pod on a node which a gang may use; with `up`, on one that is schedulable."""
+    """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):
         return []
     usable = admissions.of_any_pod(machine.scoring.topology, gang).both & (machine.snapshot.up if up else True)
@@ -217,7 +217,7 @@ def _on_its_nodes(
 
 
 def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
-    """Return whether a gang was refused for capacity and still lacks it: others may have been preempted since."""
+    """Return whether a gang was refused for lack of capacity and has not been fully placed since, as by preemption."""
     held = wait.machine.held
     own = held[gang.name] if gang.name in held and not wait.machine.lacks_pods(gang.name) else None
     return wait.refusal.reason in LACKS_ROOM and not (
@@ -226,7 +226,7 @@ def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
 
 
 def _fits_without(machine: decision_machine.Machine, gang: gangs.Gang, names: Set[str]) -> bool:
-    """Return whether a gang would fit in the place of some others, and in its own."""
+    """Return whether a gang would fit if its own allocations and those of the gangs in `names` were freed."""
     gone = (machine.held[name] for name in sorted({*names, gang.name}) if name in machine.held)
     free = machine.open_to(gang, [grant for each in gone for grant in each.placement.grants])
     return engine.fits(free, gang, machine.scoring, machine.tiers)

@@ -1,4 +1,4 @@
-"""Whether a forecast has grounds: futures let every gang end, also those of which nothing is known."""
+"""Decide whether a start time forecast is reliable. Forecasts assume an end even for gangs without run time data."""
 
 import math
 from collections.abc import Iterable, Mapping
@@ -11,12 +11,9 @@ from scheduler.snapshot import admissions
 
 
 def founded(state: machine_state.MachineState, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
-    """Return the waiting gangs on whose nodes the run times of at least half of the pods are known.
+    """Return the waiting gangs for which at least half of the pods on their eligible nodes have run time estimates.
 
-    Parameters
-    ----------
-    ending : mapping of str to float
-        As `PastGangs.ending`. Gangs that never end count for neither half.
+    `ending` is `PastGangs.ending`. Gangs that never end are not counted.
     """
     fleet = state.scoring.topology
     lead = np.zeros(len(fleet.nodes), dtype=np.int64)

@@ -1,4 +1,4 @@
-"""What users read about a gang, in plain sentences."""
+"""Format the messages about a gang for Events, statuses and explanations."""
 
 from collections import Counter
 from collections.abc import Container, Mapping, Sequence
@@ -42,11 +42,11 @@ SPARED = {
     "resident": "cheaper victims are DaemonSet pods, which are preempted last, or would not help",
     "place": "cheaper victims would not free enough capacity",
 }
-"""Why a gang leaves and not another one, by `effects.Evict.spared`."""
+"""Explanations of why this victim was chosen over others, by `effects.Evict.spared`."""
 
 
 NOT_REMADE = "no controller will recreate them: apply them again, or run them in a Job"
-"""Of evicted pods without an owner."""
+"""Advice for evicted pods that have no owner."""
 
 ONE_NOT_REMADE = "no controller will recreate it: apply it again, or run it in a Job"
 
@@ -55,31 +55,32 @@ JOB_ENDED = (
 )
 
 RUNS_WITHOUT = "the gang runs without"
-"""Begins what is said of its pods without devices that have no node."""
+"""The prefix of the message about a running gang's unbound device-less pods."""
 
 LOST_NODE = "the gang has lost node"
-"""Begins what is said of a gang that has pods on a deleted node."""
+"""The prefix of the message about a gang with pods on a deleted node."""
 
 NO_DRIVER = "no driver publishes the devices of node"
-"""Begins what is said of a gang whose pods are bound there and have not started."""
+"""The prefix of the message about bound pods that cannot start without their node's driver."""
 
 OFFERED = "it would start in"
-"""Begins what others could do for a gang."""
+"""The prefix of the message that proposes a preemption or defragmentation."""
 
 WORK = (("hour", 3600), ("minute", 60), ("second", 1))
-"""Units of lost work; a larger one is used from two on."""
+"""Units for lost work. A unit is used when the amount is at least two of it."""
 
 NAMED = 6
-"""Gangs that a sentence names."""
+"""The maximum number of names listed in a message."""
 
 EXAMPLES = 3
-"""Closed nodes that are named for each reason."""
+"""The maximum number of unschedulable nodes listed per reason."""
 
 
 def older_pods(gang: tracked_gangs.TrackedGang) -> str:
-    """Say that the pods of an older template count, where a Deployment is updated before its gang has started.
+    """Return a message suffix if a Deployment was updated before its gang started, else "".
 
-    It keeps them until new ones run, and makes too few of those for a gang. So a corrected template changes nothing.
+    The Deployment keeps the old pods until new ones run, and creates too few new ones for a gang. So fixing the
+    template has no effect.
     """
     members = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
     name = "" if gang.plan is not None or outlines.latest(members) else outlines.updated_deployment(members)
@@ -93,7 +94,7 @@ def older_pods(gang: tracked_gangs.TrackedGang) -> str:
 
 
 def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
-    """Say what a gang still waits for before it can be planned."""
+    """Format the status of a gang that cannot be planned yet: what it is waiting for, or that it is terminating."""
     if gang.left:
         ends = (
             f"the pod is terminating, and {ONE_NOT_REMADE}"
@@ -109,17 +110,17 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
 
 
 def without_group(gang: tracked_gangs.TrackedGang) -> str:
-    """Say what helps pods that wait for nothing but their PodGroup; "" for others."""
+    """Return advice for pods whose PodGroup does not exist, else ""."""
     if not isinstance(gang.workload.error, outlines.MissingGroup):
         return ""
     return "it does not exist: if it was deleted or will not come, create it, or recreate the pods without its name"
 
 
 def running(gang: tracked_gangs.TrackedGang) -> str:
-    """Begin a refusal of the rest of a gang that runs; "" for one that does not."""
+    """Return a message prefix that counts a planned gang's running and waiting pods, or "" if it has no plan."""
     if gang.plan is None:
         return ""
-    planned = {pod.uid for pod in gang.plan.pods}  # a lost pod stays in the plan until its successor has its devices
+    planned = {pod.uid for pod in gang.plan.pods}  # lost pods stay in the plan until they are replaced
     present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
     running, waiting = sum(present), max(len(present) - sum(present), 1)
     if not running:
@@ -132,7 +133,7 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
 
 
 def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None, named: bool = True) -> str:
-    """Say whether there is room for more pods of a gang that runs; if `named`, with the reason of a refusal."""
+    """Format whether a running gang can grow by `more` pods, or why not. `named` includes the reason code."""
     count = len(gang.plan.pods) if gang.plan else 0
     runs = reasons.counted(count, "pod runs", "pods run")
     if refusal is None:
@@ -143,15 +144,15 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
 
 
 def unreleased(waiting: list[pods.Pod], after_s: float, why: str) -> str:
-    """Say which pods keep their gate although they have their devices."""
+    """Format the message that planned pods could not be ungated for `after_s` seconds."""
     which = _some([pod.name for pod in waiting])
     return f"{reasons.counted(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s, {which}: {why}"
 
 
 def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None = None) -> str:
-    """Say what else helps a gang that can never start; "" for nothing.
+    """Return a message suffix with advice on an unknown topology level or an oversized Job, else "".
 
-    Without Muster, the pods of a Job start one by one. So its author may never have meant a gang.
+    Without Muster, a Job's pods start independently, so its author may not have intended a gang.
     """
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
         return "; to use another node label as a level, list it with all other levels in --level-labels"
@@ -162,12 +163,12 @@ def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None 
 
 
 def planned(gang: tracked_gangs.TrackedGang) -> str:
-    """Say where a gang is, or what was said of it since."""
+    """Return a planned gang's status message, or a description of its placement if it has no message."""
     return gang.status.message or where(gang)
 
 
 def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
-    """Say where a gang goes; `sharing` counts its pods that no plan names, since they use the devices of another."""
+    """Describe a gang's placement. `sharing` counts pods outside the plan that share a planned pod's devices."""
     more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
     if gang.placement is None:
         return "placed"
@@ -175,7 +176,10 @@ def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
 
 
 def _scored(placement: placements.Placement) -> str:
-    """Name a policy that is not the default one: a standalone pod has no status, only its Event."""
+    """Return a message suffix naming a non-default or fallback scoring policy, else "".
+
+    A standalone pod has no GangPlacement status, so only its Event can show the policy.
+    """
     named, used = placement.gang.policy, placement.policy
     if used and named and named != used:
         return f"; scored by the policy {used}, because no ScoringPolicy {named} is in force"
@@ -183,7 +187,7 @@ def _scored(placement: placements.Placement) -> str:
 
 
 def _sharing(placement: placements.Placement) -> str:
-    """Say that pods of a gang have shares of one GPU; nothing for the replicas of a service."""
+    """Return a message suffix if several pods of the gang share a GPU, except for serving replicas."""
     if placement.gang.serves or not separate_shares.overlap(placement):
         return ""
     why = (
@@ -195,7 +199,7 @@ def _sharing(placement: placements.Placement) -> str:
 
 
 def after_others(everyone: Sequence[pods.Pod]) -> str:
-    """Say after a semicolon that pods start whose fellows have all succeeded: a worker would wait for these in vain."""
+    """Return a warning suffix if new pods start after their peers have succeeded, since they might wait forever."""
     living = [pod for pod in everyone if not pod.gone]
     made = max((pod.created for pod in living), default="")
     done = sum(outlines.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
@@ -206,14 +210,14 @@ def after_others(everyone: Sequence[pods.Pod]) -> str:
 
 
 def promised(gang: tracked_gangs.TrackedGang) -> str:
-    """Say where a gang goes, for Kueue's check: its Workload counts the pods that follow their leaders too."""
+    """Describe a gang's placement for Kueue's admission check, adding the follower pods that the Workload counts."""
     roles = gang.placement.gang.roles if gang.placement else ()
     later = sum(role.followers.count * (role.count if role.followers.level else 1) for role in roles if role.followers)
     return f"{where(gang)}; {reasons.counted(later, 'more pod follows', 'more pods follow')}" if later else where(gang)
 
 
 def placed(placement: placements.Placement) -> str:
-    """Say where a placement is."""
+    """Describe a placement: its pod, node and device counts, its domain and the predicted bandwidth."""
     pods, nodes = len(placement.grants), len(placement.nodes)
     place = placement.where
     if placement.level != fabrics.NODE_LEVEL:
@@ -226,7 +230,7 @@ def placed(placement: placements.Placement) -> str:
 
 
 def _served(placement: placements.Placement) -> str:
-    """Say of which pool a gang is a replica, and which wishes that fulfils; "" for no replica."""
+    """Return a message suffix with an inference replica's pool and satisfied preferences, or "" for other gangs."""
     replica = placement.gang.replica
     if replica is None:
         return ""
@@ -235,7 +239,7 @@ def _served(placement: placements.Placement) -> str:
 
 
 def offered(offer: capacity_search.Offer) -> str:
-    """Say what would let a gang start."""
+    """Describe a proposed preemption or defragmentation that would let a gang start, and the flag that enables it."""
     place = f"{OFFERED} {offer.placement.where} if"
     if offer.way == "defragment":
         moves = [f"{entry.running.gang.name} to {entry.placement.where}" for entry in offer.moves]
@@ -248,7 +252,7 @@ def offered(offer: capacity_search.Offer) -> str:
 
 
 def work(gpu_s: int) -> str:
-    """Say how much work a gang loses that has to leave.
+    """Format an amount of lost work in GPU-seconds, GPU-minutes or GPU-hours.
 
     >>> work(90), work(5400), work(864_000)
     ('90 GPU-seconds', '90 GPU-minutes', '240 GPU-hours')
@@ -258,14 +262,14 @@ def work(gpu_s: int) -> str:
 
 
 def _some(words: list[str]) -> str:
-    """Join the first of some words and count the others."""
+    """Join the first `NAMED` items, followed by a count of the rest."""
     return reasons.some(words, NAMED)
 
 
 def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
-    """Say how many nodes with GPUs take nothing new, how many GPUs of the other nodes, and why; "" for none.
+    """Return a message suffix listing unschedulable GPU nodes and GPUs, and ignored nodes, with reasons, or "".
 
-    With a gang, only those nodes count that it would use if they were open.
+    With `gang`, unschedulable nodes and GPUs count only if the gang selects their node.
     """
     topology = compiled.topology
     wanted = _wanted(compiled, gang) if compiled.closed or compiled.closed_gpus_at else {}
@@ -282,25 +286,25 @@ def closed(compiled: fleet.Compiled, gang: gangs.Gang | None = None) -> str:
 
 
 def _wanted(compiled: fleet.Compiled, gang: gangs.Gang | None) -> dict[node_admission.Admission, admissions.Mask]:
-    """Return the nodes that the pods of a gang select, by what these say of their nodes; all nodes without a gang."""
+    """Map each distinct set of a gang's node constraints to a mask of the nodes it selects. None selects all nodes."""
     asked = admissions.asked_by(gang) if gang else {node_admission.Admission()}
     return {nodes: admissions.admitted(compiled.topology, nodes).selected for nodes in asked}
 
 
 def left_out(compiled: fleet.Compiled) -> str:
-    """Say which nodes are no part of the fleet, and why; "" for none."""
+    """Return a message suffix listing the nodes that Muster ignores and why, or ""."""
     listed = _some([f"{node} ({reason})" for node, reason in sorted(compiled.rejected.items())])
     return f"; ignored nodes: {listed}" if listed else ""
 
 
 def unread(compiled: fleet.Compiled) -> str:
-    """Say which nodes may have other devices than Muster counts, and why; "" for none."""
+    """Return a message suffix listing the nodes whose devices Muster could not read reliably, or ""."""
     flawed = [(node, reason) for node, reason in compiled.closed.items() if node in compiled.flawed]
     return (f"; unschedulable GPU nodes: {_counted(flawed)}" if flawed else "") + left_out(compiled)
 
 
 def _counted(why: list[tuple[str, str]]) -> str:
-    """Count nodes, or GPUs by their nodes, for each reason, and name the first nodes."""
+    """Summarize (node, reason) pairs as a count and a few example nodes per reason, most frequent first."""
     said = []
     for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
         nodes = sorted({node for node, its in why if its == reason})
@@ -309,9 +313,9 @@ def _counted(why: list[tuple[str, str]]) -> str:
 
 
 def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: str = "") -> str:
-    """Say which pods kube-scheduler has not bound, and the cause.
+    """Format the message that ungated pods are still not bound after `after_s` seconds.
 
-    Where that is not known, it is what kube-scheduler says itself; else `closed`, which says what else holds them up.
+    The reason given is `cause`, else kube-scheduler's own message, else `closed`.
     """
     reason = cause or next(
         (pod.unbound.removesuffix(".") for pod in waiting if scheduler_signs.is_refused(pod)), closed
@@ -323,36 +327,36 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
 
 
 def runs_without(refused: list[pods.Pod]) -> str:
-    """Say which pods without devices kube-scheduler refuses to bind, and why."""
+    """Format the message that a gang runs without device-less pods that kube-scheduler found unschedulable."""
     which = _some([pod.name for pod in refused])
     return f"{RUNS_WITHOUT} {which}: kube-scheduler places pods without devices, and says: {refused[0].unbound}"
 
 
 def unattached(waiting: list[pods.Pod], devices: list[str], conditions: list[str]) -> str:
-    """Say which devices a driver has still to attach before kube-scheduler binds their pods."""
+    """Format the message that pods are unbound because the driver has not yet attached their devices."""
     what = f"{_some(devices)} ({_some(conditions)})"
     return f"{unbound_count(waiting)}: kube-scheduler waits for the driver to attach {what}"
 
 
 def unprovisioned(claims: list[str]) -> str:
-    """Say which PersistentVolumeClaims have to get their volumes before kube-scheduler binds their pods."""
+    """Format the message that kube-scheduler is waiting for PersistentVolumeClaims to be provisioned."""
     what = f"the volume of PersistentVolumeClaim {_some(claims)}"
     return f"kube-scheduler waits for {what} to be provisioned; see the Events of the claim"
 
 
 def unjudged(scheduler: str) -> str:
-    """Say that released pods wait for their scheduler; it names none, so that it stays the same while they are bound."""
+    """Format the message that ungated pods await their scheduler. It names no pods, so it is stable as they bind."""
     return f"ungated pods are not bound yet, and {scheduler} has not reported why"
 
 
 def unheard(waiting: list[pods.Pod], for_s: float) -> str:
-    """Say that no scheduler looks at released pods."""
+    """Format the message that ungated pods are unbound, and their scheduler has been inactive for `for_s` seconds."""
     quiet = f"{waiting[0].scheduler} has neither bound nor refused any pod for more than {for_s:.0f} s"
     return f"{unbound_count(waiting)}: {quiet}"
 
 
 def unbound_count(waiting: list[pods.Pod]) -> str:
-    """Say which released pods are not bound yet."""
+    """Format the number and names of ungated pods that are not bound."""
     count = f"{reasons.counted(len(waiting), 'ungated pod is', 'ungated pods are')} not bound"
     return f"{count}, {_some([pod.name for pod in waiting])}"
 
@@ -360,9 +364,9 @@ def unbound_count(waiting: list[pods.Pod]) -> str:
 def short(
     gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float, nodeless: Container[str] = (), cause: str = ""
 ) -> str:
-    """Say which pods a gang lacks that has its devices, and for how long those of lost pods are kept.
+    """Format the status of a placed gang with missing pods, including how long the `lost` pods' devices stay reserved.
 
-    The devices of the pods in `nodeless` have left the cluster with their nodes. A known `cause` replaces the hint.
+    Pods in `nodeless` lost their nodes, so nothing is reserved for them. A non-empty `cause` replaces the default hint.
     """
     workload = gang.workload
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
@@ -379,7 +383,7 @@ def short(
         text = gang.status.growth
     elif workload.members and all(member.pod.deleting for member in workload.members):
         text = "all remaining pods of the gang are being deleted"
-    elif workload.missing and bound and all(beside) and not lost:  # maybe for good: it was made smaller
+    elif workload.missing and bound and all(beside) and not lost:  # possibly scaled down
         text = (
             f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are created"
         )
@@ -388,7 +392,10 @@ def short(
 
 
 def unmade(gang: tracked_gangs.TrackedGang) -> str:
-    """Say where a controller tells why it can't make the missing pods; "" where it waits itself, or there is none."""
+    """Return a hint about which Events show why a controller fails to create the missing pods.
+
+    Returns "" if there is no controller, or if it may be waiting for terminating or gated pods.
+    """
     members = [member.pod for member in gang.workload.members if not member.pod.gone]
     held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
     if gang.left or held_up or not members or not operators.of(gang.workload.identity).has_templates:
@@ -399,7 +406,7 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
 
 
 def futile_replacements(closed: Mapping[str, str], failed: Sequence[pods.Pod], by_kueue: bool) -> str:
-    """Say which nodes of lost pods are `closed` and why, and which pods have `failed` without a node; "" for neither."""
+    """Explain why replacement pods cannot start: unschedulable nodes (`closed`), or pods that `failed` while unbound."""
     said = []
     if closed:
         named = _some([f"{node} ({reason})" for node, reason in closed.items()])
@@ -412,7 +419,7 @@ def futile_replacements(closed: Mapping[str, str], failed: Sequence[pods.Pod], b
 
 
 def former_pods(former: list[pods.Pod]) -> str:
-    """Say which pods from before a restart keep a JobSet from making the next ones; "" for none."""
+    """Format the message that pods from before a restart block a JobSet from recreating its Jobs, or "" if none do."""
     if not former:
         return ""
     living = [pod for pod in former if not pod.finished]
@@ -426,7 +433,7 @@ def former_pods(former: list[pods.Pod]) -> str:
 
 
 def blocked_names(members: list[pods.Pod]) -> str:
-    """Name after a semicolon the deleted pods of StatefulSets that have ended and stay; "" for none."""
+    """Return a message suffix if deleted, terminated StatefulSet pods still exist and block their replacements."""
     stay = [pod for pod in members if pod.finished and pod.deleting and pod.owner.kind == "StatefulSet"]
     if not stay:
         return ""
@@ -437,7 +444,7 @@ def blocked_names(members: list[pods.Pod]) -> str:
 
 
 def _why_they_stay(stay: list[pods.Pod]) -> str:
-    """Say what keeps deleted pods that have ended."""
+    """Explain why deleted, terminated pods still exist: finalizers, the kubelet, or foreground deletion."""
     free = [pod for pod in stay if not pod.awaits_dependents]  # the others would stay without any finalizer too
     if retained := sorted(pod.name for pod in free if pod.retained):
         return f"check the finalizers of {_some(retained)}"
@@ -447,9 +454,9 @@ def _why_they_stay(stay: list[pods.Pod]) -> str:
 
 
 def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str:
-    """Say after a semicolon for how long the devices of lost pods are kept; "" for no pods.
+    """Return a message suffix on how long the devices of `lost` pods stay reserved, or "" if none is lost.
 
-    Another limit holds once no pod is left, so none is named while the last ones end.
+    No duration is given while the last pods terminate, because another timeout applies once all are gone.
     """
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     left = [member.pod for member in gang.workload.members if member.pod.uid in planned and not member.pod.gone]
@@ -460,18 +467,18 @@ def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str
 
 
 def absent(nodes: list[str], kept_s: float) -> str:
-    """Say that the Node objects under some pods of a gang were deleted, whose machines may still run."""
+    """Format the message that a gang's Node objects were deleted while ready, and may register again."""
     waits = f"its pods there keep their devices for up to {kept_s:.0f} s, in case the node registers again"
     return f"{LOST_NODE} {_some(nodes)}, which was deleted while it was ready; {waits}"
 
 
 def departed(nodes: list[str]) -> str:
-    """Say that the nodes under some pods of a gang are gone for good."""
+    """Format the message that some of a gang's nodes were permanently removed from the cluster."""
     return f"{LOST_NODE} {_some(nodes)}, which left the cluster; its pods there count as lost"
 
 
 def driverless(waiting: list[pods.Pod], patience_s: float) -> str:
-    """Say which bound pods have not started on nodes whose driver is away: the kubelet needs it for their devices."""
+    """Format the message that bound pods cannot start because their nodes' DRA driver is down, with a remedy."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
     stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started, {which}"
     remedy = "or delete these pods so that their replacements go to other nodes"
@@ -481,7 +488,7 @@ def driverless(waiting: list[pods.Pod], patience_s: float) -> str:
 
 
 def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
-    """Say which bound pods their kubelets have not begun to start, for a cause that only their Events tell."""
+    """Format the message that bound pods have not started after `after_s` seconds, pointing to the kubelet's Events."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
     count = reasons.counted(len(waiting), "pod is bound and has", "pods are bound and have")
     such = "FailedPrepareDynamicResources where a driver is down, FailedAttachVolume, FailedMount, or Pulling for a large image"
@@ -490,12 +497,12 @@ def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
 
 
 def vanished(kept_s: float) -> str:
-    """Say for how long a gang keeps its devices of which no pod is left."""
+    """Format the message that a gang has no pods left, and its devices stay reserved for `kept_s` seconds."""
     return f"no pod of the gang is left; its devices are reserved for replacements for up to {kept_s:.0f} s"
 
 
 def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_s: int = 0, spared: str = "") -> str:
-    """Say why a gang has to leave."""
+    """Format a gang's eviction message: the reason, and whether its pods will be recreated."""
     why = why_evicted(reason, lost_gpu_s, spared)
     if _is_one_pod(gang):
         return f"the pod is deleted: {why}; {ONE_NOT_REMADE if gang.bare else 'its controller has to recreate it'}"
@@ -503,13 +510,13 @@ def evicted(gang: tracked_gangs.TrackedGang, reason: effects.Eviction, lost_gpu_
 
 
 def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
-    """Say how many pods of a gang are deleted."""
+    """Format "N of M pods are deleted"."""
     members = reasons.counted(len(gang.workload.members), "pod")
     return f"{len(some)} of {members} {'is' if len(some) == 1 else 'are'} deleted"
 
 
 def given_up(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
-    """Say that pods are deleted which were not bound, or wait for such, and who makes the next ones."""
+    """Format the message that pods are deleted after failing to bind, and whether a controller will recreate them."""
     is_single = len(some) == 1
     what = "the pod is deleted" if is_single else f"all {len(some)} pods are deleted"
     if len(some) < len(gang.workload.members):
@@ -520,7 +527,10 @@ def given_up(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
 
 
 def staying(waiting: Sequence[pods.Pod], deleted_after_s: float | None) -> str:
-    """Say what becomes of released pods whose gang is not started anew; with a time if their node is closed."""
+    """Explain what happens next to ungated, unbound pods whose gang is not restarted.
+
+    `deleted_after_s` is the deletion timeout if their node is unschedulable.
+    """
     if all(pod.loose for pod in waiting):
         return "it keeps its devices until kube-scheduler finds that another node fits it"
     stay = "an ungated pod can't move to another node"
@@ -533,24 +543,24 @@ def staying(waiting: Sequence[pods.Pod], deleted_after_s: float | None) -> str:
 
 
 def _is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
-    """Return whether a gang is a pod by itself; other gangs with one member may have pods without devices."""
+    """Return whether the gang is a standalone pod. Other one-member gangs may also have device-less pods."""
     return gang.workload.identity.kind == "Pod"
 
 
 def shrunk(reason: effects.Eviction, pods: int) -> str:
-    """Say why a gang gives up pods, and with how many it runs on."""
+    """Format why an elastic gang was shrunk, and that it continues with `pods` pods."""
     return f"{EVICTIONS[reason]}; the gang continues with {reasons.counted(pods, 'pod')}, and grows again when it can"
 
 
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:
-    """Say why a gang has to leave, and why this one."""
+    """Describe an eviction reason. If work was lost, add how much, and why this victim was chosen."""
     if not lost_gpu_s:
         return EVICTIONS[reason]
     return f"{EVICTIONS[reason]}, and {SPARED[spared]}: {work(lost_gpu_s)} since its last checkpoint or start"
 
 
 def asks(request: requests.PodRequest) -> str:
-    """Say what a pod asks for."""
+    """Format a pod's request as a list of GPUs, NICs, accelerators, CPU and memory."""
     named = dict.fromkeys(plugin_resources.resource_of(model) or model for model in request.gpu_models)
     models = f" ({' or '.join(named)})" if named else ""
     times = f"{request.gpus} x " if request.gpus > 1 else ""

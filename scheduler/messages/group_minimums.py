@@ -1,4 +1,4 @@
-"""What users read about a PodGroup that has fewer pods than its minimum: an operator may have scaled it down."""
+"""Messages about a PodGroup with fewer pods than its minimum, for example after an operator scaled it down."""
 
 from collections.abc import Sequence
 
@@ -12,13 +12,13 @@ ROLLING_UPDATE = (
     "in a rolling update a Deployment creates more pods only when these are running: set maxSurge: 100% or the "
     "strategy Recreate"
 )
-"""Where each revision has a PodGroup of its own, the pods of the older one do not count for the minimum."""
+"""Advice for Deployments: if each revision has its own PodGroup, older pods do not count toward the minimum."""
 
 
 def failed_without_group(
     gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects
 ) -> str:
-    """Say that a gang whose PodGroup is gone runs on beside a pod that has failed; "" for another one."""
+    """Return a message if a gang keeps running although a pod has failed and its PodGroup is deleted, else ""."""
     failed = sorted(pod.name for pod in everyone if pod.phase == "Failed")
     if not failed or not missing_pods.is_group_gone(gang, list(everyone), objects):
         return ""
@@ -27,15 +27,15 @@ def failed_without_group(
 
 
 def new_pods(gang: tracked_gangs.TrackedGang) -> str:
-    """Say after a semicolon when the new pods of a group start that keeps the devices of lost ones; "" for none."""
+    """Return a message suffix on when a PodGroup's replacement pods will start, or "" if it has none."""
     new, when = missing_pods.count_new(gang), "when the others exist"
-    if not operators.of(gang.workload.identity).native:  # kube-scheduler binds no pod of its own groups before
+    if not operators.of(gang.workload.identity).native:  # kube-scheduler never binds an incomplete native PodGroup
         when += ", or after that time"
     return f"; {reasons.counted(new, 'new pod starts', 'new pods start')} {when}" if new else ""
 
 
 def remedy(gang: tracked_gangs.TrackedGang) -> str:
-    """Say after a semicolon what helps where the minimum is out of date; "" for gangs of other kinds."""
+    """Return a message suffix that suggests lowering the group's minimum, or "" if the workload has no such field."""
     identity = gang.workload.identity
     if operators.of(identity).of_batch_scheduler and gang.workload.owner.kind == "PodGroup":
         what = f"the minimums of PodGroup {identity.namespace}/{identity.owner}"

@@ -1,4 +1,4 @@
-"""Finds Jobs that count an eviction as a failure, for want of fields that only their author can write."""
+"""Find Jobs that would count an eviction as a failure because their spec lacks certain fields."""
 
 from collections.abc import Iterable, Iterator
 
@@ -8,7 +8,7 @@ from scheduler.workloads import operators
 
 
 def lacking(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
-    """Yield each Job of some pods that lacks a field, with what to write."""
+    """Yield (owner, advice) for each Job of these pods that lacks the spec fields needed to survive an eviction."""
     owners = dict.fromkeys((pod.namespace, pod.owner) for pod in members)
     for namespace, owner in owners:
         operator, item = (
@@ -16,7 +16,7 @@ def lacking(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[p
             known.gangs.objects.get(owner.kind, namespace, owner.name),
         )
         if item is None or pods.controller(item["metadata"]).kind in operators.registry().unwatched_jobs:
-            continue  # users can't write the Job of a launcher
+            continue  # users cannot edit an operator's launcher Job
         if operator and operator.uniform and (lacks := operator.missing_fields(item["spec"])):
             text = (
                 "an eviction or a drain may fail this Job, or delay its replacement pods for minutes: add "

@@ -1,4 +1,4 @@
-"""What users read about a gang that waits for Kueue."""
+"""Messages about gangs that are waiting for Kueue."""
 
 from collections.abc import Iterable
 
@@ -10,7 +10,7 @@ from scheduler.objects import kueue, pods
 
 
 def not_admitted(ctx: Context, gang: TrackedGang) -> str:
-    """Say what the Workload of a gang waits for whose pods have Kueue's gate; "" if unknown."""
+    """Explain why Kueue has not admitted the Workload of a gang that it gates, or return "" if unknown."""
     if (key := queued_groups.workload_key(ctx, gang)) is None:
         return ""
     workload: kueue.Workload | None = ctx.known.store[kueue.WORKLOADS].get(key)
@@ -21,7 +21,7 @@ def not_admitted(ctx: Context, gang: TrackedGang) -> str:
 
 
 def state(workload: kueue.Workload) -> str:
-    """Say what keeps a Workload from being admitted; "" for nothing that lasts."""
+    """Return a phrase on why a Workload is not admitted, or "" if it is admitted or about to be."""
     if workload.deleting:
         return "is being deleted"
     if "Finished" in workload.true:
@@ -42,7 +42,7 @@ def state(workload: kueue.Workload) -> str:
 
 
 def held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
-    """Say who keeps the pods from their devices: Kueue removes only its own gates, and makes no pods."""
+    """Explain why a Kueue Workload's pods are not using their reserved devices: a gate, missing pods, or Kueue itself."""
     living = [pod for pod in members if not (pod.deleting or pod.finished)]
     for pod in living:
         for gate in pod.gates:
@@ -67,7 +67,10 @@ def held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspen
 
 
 def _pending_checks(workload: kueue.Workload | None) -> str:
-    """Say for which checks a Workload with quota waits; "" while none is ready, since Muster's answer is on its way."""
+    """Describe the pending admission checks of a Workload that has quota.
+
+    Returns "" while no check is Ready, because Muster's own result may still be in flight.
+    """
     if workload is None or not workload.reserved or all(check.state != "Ready" for check in workload.checks):
         return ""
     return state(workload)

@@ -1,4 +1,4 @@
-"""Finds rules between pods that have no effect, since their label is no level of the fleet or on no node."""
+"""Find inter-pod rules that have no effect because their topologyKey is on no node or is not a topology level."""
 
 from collections.abc import Iterator
 
@@ -8,7 +8,7 @@ from scheduler.workloads import observed_gangs
 
 
 def needed(live: fleet.Fleet, workload: observed_gangs.ObservedGang) -> Iterator[str]:
-    """Yield a sentence for each such label of a spread or of an anti-affinity."""
+    """Yield a warning for each anti-affinity topologyKey that no node has, and each soft rule's key that is not a level."""
     apart = {term.topology for member in workload.members for term in member.pod.affinity if term.apart}
     for label in sorted(apart - {levels.HOSTNAME}):
         if any(True for _ in live.machines()) and not _is_on_a_node(live, label):

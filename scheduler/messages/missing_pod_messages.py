@@ -1,4 +1,4 @@
-"""What users read about a gang that lacks pods, or is at its end."""
+"""Messages about gangs that are missing pods or terminating."""
 
 from dataclasses import replace
 
@@ -12,11 +12,11 @@ from scheduler.model.levels import HOSTNAME
 from scheduler.workloads import kueue_domains, operators
 
 NAMED = 3
-"""Gangs that a sentence about a quota names."""
+"""The maximum number of gangs listed in a ResourceQuota message."""
 
 
 def incomplete(ctx: Context, gang: TrackedGang) -> str:
-    """Say after a semicolon why a gang without a plan does not get what it waits for; "" for nothing known."""
+    """Return a message suffix on why an unplanned gang's missing pods or claims do not appear, or ""."""
     why = _clause(_lacks_quota(ctx, gang)) or overdue_messages.text(ctx.overdue, gang.pods)
     if gang.workload.missing and not why:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
@@ -34,7 +34,7 @@ def _clause(words: str) -> str:
 
 
 def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:
-    """Say which pods a gang with a plan lacks, and why they do not come."""
+    """Format the status of a planned gang with missing pods, including why they are not being created."""
     hint = held_up(ctx, gang) or _vain_replacements(ctx, gang, lost)
     text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang), hint)
     full = used_quotas.Shortage() if gang.status.growth else used_quotas.shortage(ctx.view, gang.workload)
@@ -49,7 +49,7 @@ def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> 
 
 
 def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:
-    """Say the same of a PodGroup, whose gang is complete with the pods that exist."""
+    """Format the status of a PodGroup that lost pods. They are counted here, because its gang looks complete."""
     lacking = reasons.counted(missing_pods.count_lacking(ctx, gang), "more pod")
     with gang.seen_as(replace(gang.workload, waiting_for=lacking)):
         text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang))
@@ -57,7 +57,7 @@ def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: fl
 
 
 def below_minimum(ctx: Context, gang: TrackedGang) -> str:
-    """Say that a PodGroup runs with fewer pods than it needs."""
+    """Format the status of a PodGroup that runs below its minimum, or was deleted while a pod has failed, else ""."""
     everyone = ctx.members(gang.key)
     lacking = operators.of(gang.workload.identity).lacking(gang.workload.identity, everyone, ctx.objects)
     if not lacking:
@@ -68,7 +68,7 @@ def below_minimum(ctx: Context, gang: TrackedGang) -> str:
 
 
 def ending(ctx: Context, gang: TrackedGang) -> str:
-    """Say what is left of a gang whose owner has ended, is suspended or is gone."""
+    """Describe the remaining pods of a gang whose owner has finished, is suspended or was deleted."""
     identity = gang.workload.identity
     left = [pod for pod in gang.pods if pod.node and not pod.gone]
     stays = [pod for pod in left if not pod.deleting]
@@ -86,14 +86,14 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
 
 
 def kept_places(ctx: Context, gang: TrackedGang) -> str:
-    """Say for how long an invalid gang keeps the devices of pods that are gone; "" for none."""
+    """Return a message suffix on how long an invalid gang keeps the devices of its lost pods, or ""."""
     nodeless = _nodeless(ctx, gang)
     gone = [name for name in missing_pods.lost_pods(gang) if name not in nodeless]
     return gang_messages.kept(gang, gone, missing_pods.unusable_s(ctx, gang))
 
 
 def remedy(ctx: Context, gang: TrackedGang) -> str:
-    """Say after a semicolon what helps a PodGroup that lacks pods; "" for gangs of other kinds."""
+    """Return a message suffix with advice for a PodGroup that lacks pods, or "" for other workloads."""
     return _never_created(ctx, gang) or group_minimums.remedy(gang)
 
 
@@ -102,34 +102,34 @@ def _never_created(ctx: Context, gang: TrackedGang) -> str:
 
 
 def held_up(ctx: Context, gang: TrackedGang) -> str:
-    """Say what keeps an owner from creating the pods that a gang lacks; "" for nothing known."""
+    """Explain what prevents a gang's owner from creating the missing pods, or return "" if unknown."""
     identity = gang.workload.identity
     text = operators.of(identity).obstacle(identity, ctx.objects)
     return text or former_pods(ctx, gang)
 
 
 def former_pods(ctx: Context, gang: TrackedGang) -> str:
-    """Say which pods of an earlier attempt hold up the missing ones of a JobSet, and which hang; "" for none."""
+    """Describe the pods of an earlier JobSet attempt that block the missing pods, and any stuck terminating, or ""."""
     identity = gang.workload.identity
     former = operators.of(identity).former_pods(identity, ctx.objects) if gang.workload.missing else []
     return gang_messages.former_pods(former) + overdue_messages.text(ctx.overdue, former)
 
 
 def blocked_names(ctx: Context, gang: TrackedGang) -> str:
-    """Say after a semicolon which ended pods keep the names that missing ones need; "" for none."""
+    """Return a message suffix if terminated StatefulSet pods or a failed leader block the missing pods, else ""."""
     if not gang.workload.missing:
         return ""
     return gang_messages.blocked_names(ctx.all_stages(gang)) + failed_leaders(ctx, gang)
 
 
 def failed_leaders(ctx: Context, gang: TrackedGang) -> str:
-    """Say after a semicolon which failed leader may keep a JobSet from creating followers; "" for none."""
+    """Return a message suffix if a failed leader pod may prevent a JobSet from creating followers, else ""."""
     identity, follower = gang.workload.identity, next(iter(gang.pods), gang.last_pod)
     return operators.of(identity).follower_advice(identity, follower, ctx.objects) if follower else ""
 
 
 def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:
-    """Say that the next pods can't have what is reserved for them, and which have failed while they waited; "" for neither."""
+    """Explain that the nodes of lost pods are unschedulable, or that replacements failed while unbound, or return ""."""
     if gang.plan is None or gang.placement is None or gang.last_pod is None or not (lost and gang.workload.missing):
         return ""
     compiled, gone = ctx.compiled, set(lost) - _nodeless(ctx, gang)
@@ -148,7 +148,7 @@ def _nodeless(ctx: Context, gang: TrackedGang) -> set[str]:
 
 
 def _lacks_quota(ctx: Context, gang: TrackedGang) -> str:
-    """Say which quota keeps missing pods or claims from being created, and which other gangs wait with a part of it."""
+    """Name the ResourceQuota that blocks a gang's missing pods or claims, and other incomplete gangs using it, or ""."""
     space, shortage = gang.workload.identity.namespace, used_quotas.shortage(ctx.view, gang.workload)
     if not shortage.cause:
         return ""

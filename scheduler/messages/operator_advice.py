@@ -24,7 +24,7 @@ wording.define(
 
 
 def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
-    """Return why more pods have to start together than their group asks for."""
+    """Return a cause if more pods of an unplanned gang must start together than its PodGroup's minimum states."""
     return (
         ()
         if wait.planned
@@ -33,7 +33,7 @@ def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
 
 
 def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
-    """Return what is wrong with the domains that Kueue or a leader has chosen for a gang."""
+    """Return a cause if the domains that Kueue or a leader pod assigned to the gang cannot hold it."""
     workload, refusal, compiled = wait.workload, wait.refusal, wait.compiled
     unusable = assigned_domains.advice(workload, compiled.topology, compiled.spellings)
     if unusable or wait.refusal.ends_soon:  # Kueue may have evicted the terminating pods for this gang
@@ -46,9 +46,10 @@ def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
 
 
 def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
-    """Yield the drivers of Spark that wait for executors and hold the CPU, memory or GPUs which executors lack.
+    """Yield a cause if Spark drivers without executors hold the CPU, memory or GPUs that this gang's executors need.
 
-    Such drivers may be of other namespaces, so they are only counted. One with GPUs is no news: it is the gang's own.
+    The drivers may be in other namespaces, so they are only counted. A single driver with GPUs is assumed to be the
+    gang's own and is not reported.
     """
     known, refusal, fleet = wait.known, wait.refusal, wait.compiled.topology
     of_gpus = refusal.reason in device_holders.LACKING
@@ -62,7 +63,7 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     nodes = (node for node, is_usable in zip(fleet.nodes[there], usable, strict=True) if is_usable)
     running = [pod for node in nodes for pod in known.indexed.on_node(node.name)]
     if of_gpus and any(pod.has_devices and not (pod.finished or _is_idle_driver(known, pod)) for pod in running):
-        return  # that work may end, and leave enough
+        return  # those pods may finish and free enough GPUs
     count = sum(_is_idle_driver(known, pod) for pod in running if pod.has_devices or not of_gpus)
     if count > of_gpus:
         yield Cause.of("IdleSparkDrivers", domain=refusal.nearest, count=count)
@@ -70,7 +71,7 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
 
 @waits.when(device_holders.LACKING)
 def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
-    """Yield that replicas of an older revision have GPUs while an updated one waits."""
+    """Yield a cause if replicas of an older revision hold GPUs while an updated replica waits."""
     if not wait.refusal.ends_soon and operators.of(wait.workload.identity).has_older_replicas(
         wait.workload, wait.known.gangs.objects
     ):
@@ -78,6 +79,6 @@ def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
 
 
 def _is_idle_driver(known: world.World, pod: pods.Pod) -> bool:
-    """Return whether a pod is a driver that stays, and none of its executors has a node."""
+    """Return whether a pod is a live Spark driver none of whose executors has a node."""
     created = (each.executors(pod, known.gangs.objects) for each in operators.registry().all)
     return any(own is not None and not any(known.node_of(each) and not each.gone for each in own) for own in created)

@@ -1,4 +1,4 @@
-"""What users read about pods with devices that are being deleted and do not end, and what they can do."""
+"""Messages and remedies for pods that are stuck terminating while they hold devices."""
 
 from collections.abc import Iterable
 
@@ -10,7 +10,7 @@ from scheduler.objects import pods
 from scheduler.snapshot import topologies
 
 NAMED = 2
-"""Pods that a sentence names."""
+"""The maximum number of pods listed in a message."""
 
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 
@@ -42,18 +42,18 @@ wording.define(
 
 
 def describe(overdue: OverduePods, members: Iterable[pods.Pod] | None = None) -> str:
-    """Say which pods keep their devices, of some pods or of all, and how that ends; "" for none."""
+    """Describe the pods stuck terminating among `members` (None for all pods), with remedies, or return ""."""
     late = overdue.causes(members)
     others = reasons.counted(len(late) - NAMED, "more pod is", "more pods are")
     return wording.describe(late[:NAMED]) + f"; {others} stuck terminating too" * (len(late) > NAMED)
 
 
 def text(overdue: OverduePods, members: Iterable[pods.Pod] | None = None) -> str:
-    """Say the same after a semicolon."""
+    """Describe the pods stuck terminating among `members` as a message suffix that starts with "; ", or return ""."""
     words = describe(overdue, members)
     return words and f"; {words}"
 
 
 def in_the_way(overdue: OverduePods, gang: gangs.Gang | None, fleet: topologies.Topology) -> str:
-    """Say `text` of the pods on the nodes that a gang may choose, or on all nodes for None."""
+    """Return a message suffix about pods stuck terminating on nodes that `gang` may use, or on any node if it is None."""
     return text(overdue, overdue.on_nodes_of(gang, fleet) if gang else None)

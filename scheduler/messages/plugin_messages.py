@@ -1,4 +1,4 @@
-"""Why pods do not get their devices from a device plugin."""
+"""Messages about pods that cannot get their devices from a device plugin."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,7 +11,7 @@ from scheduler.model.causes import Cause
 from scheduler.objects import pods
 
 NAMED = 3
-"""Pods or nodes that are named."""
+"""The maximum number of pods or nodes listed in a message."""
 
 
 wording.define(
@@ -25,7 +25,7 @@ wording.define(
 
 @waits.when()
 def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
-    """Yield the resources of a gang that no node of the fleet has."""
+    """Yield a cause for each device plugin resource that the gang requests and no usable node offers."""
     live = wait.known.live
     asked = {name for member in wait.workload.members for name, _ in member.pod.plugin_devices}
     for resource in sorted(name for name in asked if not plugin_requests.is_offered(name, live.catalog())):
@@ -37,7 +37,7 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
 
 
 def taken(shortage: plugin_capacity.Shortage) -> str:
-    """Say why a node does not have the devices that were planned."""
+    """Explain why a node lacks the planned plugin devices: its allocatable shrank, or other pods took them."""
     if not shortage.holders:
         return f"node {shortage.node} has less allocatable {shortage.resource} than was planned"
     holders = reasons.first([pod.key for pod in shortage.holders], NAMED)
@@ -45,18 +45,18 @@ def taken(shortage: plugin_capacity.Shortage) -> str:
 
 
 def outrun(known: world.World, refused: Sequence[pods.Pod]) -> str:
-    """Say why pinned pods can't be bound."""
+    """Explain why pinned pods cannot be bound: their plugin devices are gone, or else kube-scheduler's message."""
     shortage = next(filter(None, (plugin_capacity.shortage_of(known, pod) for pod in refused)), None)
     why = taken(shortage) if shortage else refused[0].unbound
     return f"{why}, so {reasons.first([pod.name for pod in refused], NAMED)} can't be bound"
 
 
 def rejected(failed: Sequence[pods.Pod]) -> str:
-    """Say that kubelets did not admit some pods of a gang that was starting."""
+    """Format the message that a gang cannot start because a kubelet rejected one of its pods."""
     return f"the kubelet of node {failed[0].node} rejected pod {failed[0].name}, and the gang can't start without it"
 
 
 def not_replaced(bound: Sequence[pods.Pod]) -> str:
-    """Say that a gang stays incomplete after some pods lost their devices."""
+    """Format the message that a gang is partly bound, and the pods that lost their devices could not be replaced."""
     waiting = reasons.counted(len(bound), "pod is", "pods are")
     return f"{waiting} bound, and the pods that lost their devices at the start could not be replaced"

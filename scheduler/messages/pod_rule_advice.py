@@ -1,4 +1,4 @@
-"""Finds rules between pods that narrow the nodes of a gang, where its refusal shows only what follows from them."""
+"""Trace a gang's rejection back to the inter-pod rules that restrict its nodes."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -28,7 +28,7 @@ wording.define(
 
 
 def rules(wait: waits.Wait) -> Iterator[Cause]:
-    """Yield the rules of a gang that its refusal comes from."""
+    """Yield causes for the pod affinity, anti-affinity, spread and topology rules behind a gang's rejection."""
     fleet, workload, refusal = wait.compiled.topology, wait.workload, wait.refusal
     members = [member.pod for member in workload.members]
     runs, ruled = any(pod.node for pod in members), (pod for pod in members if pod.nodes.selector or pod.caps)
@@ -44,7 +44,10 @@ def rules(wait: waits.Wait) -> Iterator[Cause]:
 
 
 def _of_rollout(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
-    """Yield that a pod terminates which keeps a waiting one off, or else why none may; Muster reads no Deployments."""
+    """Yield a cause if anti-affinity to a terminating pod, or to an old pod of a rolling update, blocks a pending pod.
+
+    The update is inferred from the pods, because Muster does not read Deployments.
+    """
     waiting = [pod for pod in members if not pod.place]
     terms = {term for pod in waiting for term in pod.affinity if term.apart}
     others = [other for term in terms for other in known.indexed.selected(term.pods) if other.node and not other.gone]
@@ -55,7 +58,7 @@ def _of_rollout(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
 
 
 def _of_self_affinity(members: list[pods.Pod], known: world.World) -> Iterator[Cause]:
-    """Yield how standalone pods with an affinity to each other get capacity together."""
+    """Yield advice for standalone pods with affinity to each other: wait for terminating ones, or form a gang."""
     if any(not t.apart and t.pods.selects(pod.namespace, pod.labels, {}) for pod in members for t in pod.affinity):
         others = inter_pod_affinity.targets(members[0], known)
         terminating = bool(others) and all(other.deleting for other in others)
@@ -63,7 +66,10 @@ def _of_self_affinity(members: list[pods.Pod], known: world.World) -> Iterator[C
 
 
 def _of_pod(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejection, runs: bool) -> Iterator[Cause]:
-    """Yield the rules of a pod; where its gang `runs`, the domains of the other pods count as excluded."""
+    """Yield causes for a pod's topologyKeys that nodes lack, and for anti-affinity that allows one pod per domain.
+
+    If the gang `runs`, the rejection reports the domains of its other pods as excluded.
+    """
     spreads = (*pod.spread, *(term for _, term in pod.spreads_of_others))
     beside = (term for term in pod.affinity if not term.apart)
     kinds = (Source.TOPOLOGY_SPREAD, "topology spread", spreads), (Source.POD_AFFINITY, "podAffinity", beside)
@@ -87,7 +93,7 @@ def _is_about(refusal: reasons.Rejection, label: str) -> bool:
 
 
 def _is_missing(fleet: topologies.Topology, pod: pods.Pod, label: str) -> bool:
-    """Return whether a node lacks a label that a pod would select but for that."""
+    """Return whether some node is excluded for the pod only because it lacks `label`."""
     others = tuple(each for each in pod.nodes.selector if each != node_admission.Requirement(label, "Exists"))
     without, selected = (
         admissions.admitted(fleet, replace(pod.nodes, selector=each)).selected for each in (others, pod.nodes.selector)

@@ -1,4 +1,4 @@
-"""Finds a gang whose tenant has no quota at all, has more than its fair share, or is not the one of its label."""
+"""Find tenant-related causes of a wait: an unknown tenant, an exceeded fair share, or an ignored tenant label."""
 
 from collections.abc import Iterator
 
@@ -17,12 +17,12 @@ OUTRANKED = reasons.SHORTAGES | {
     reasons.Reason.CLOSED,
     reasons.Reason.DOMAIN,
 }
-"""Reasons behind which it may be that other borrowers go first."""
+"""Rejection reasons that can result from other borrowers going first."""
 
 
 @waits.when({reasons.Reason.QUOTA})
 def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the tenant of a gang if there is a ``--quotas`` file, and neither that nor a Tenant object names it."""
+    """Yield a cause if a `--quotas` file is used, and neither it nor a Tenant object defines the gang's tenant."""
     ledger = wait.machine.ledger
     if gang.tenant not in ledger.quotas and (not ledger.tree.fair or tenant_trees.FILE in ledger.tree.nodes):
         yield Cause.of("UnknownTenant", tenant=gang.tenant)
@@ -30,7 +30,7 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when(OUTRANKED)
 def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the tenant that the pods of a gang name, if their namespace may not."""
+    """Yield a cause if the pods' tenant label is ignored because their namespace may not use that tenant."""
     namespace = wait.workload.identity.namespace
     labels = {member.pod.labels.get(names.TENANT) or gang.tenant for member in wait.workload.members}
     for label in sorted(labels - {gang.tenant, wait.known.tenant(namespace)})[:1]:
@@ -40,7 +40,7 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 @waits.when(OUTRANKED)
 def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the tenant of a borrower if gangs of other tenants wait for the same models, and go first by their shares."""
+    """Yield a cause if the gang must borrow, and fair sharing puts another tenant's gang first for the same GPU models."""
     machine, ledger = wait.machine, wait.machine.ledger
     if not ledger.tree.fair or gang.name not in machine.queue.waiting or ledger.entitled(gang):
         return

@@ -1,4 +1,4 @@
-"""The words for a `Rejection`, and for the causes that the engine, the machine and the diagnosis give it."""
+"""Format a `Rejection`, and the causes that the engine, the decision machine and the diagnosis attach to it."""
 
 from collections.abc import Sequence
 
@@ -11,24 +11,27 @@ from scheduler.model.node_admission import Admission, Taint
 from scheduler.model.reasons import Reason, Rejection, amount, called, counted, first, some
 
 NAMED = 3
-"""Taints, nodes and domains that are named."""
+"""The maximum number of taints, nodes or domains listed in a message."""
 
 WHOLE_FLEET = "cluster"
 """The name of the domain that has all nodes."""
 
 
 def summary(refusal: Rejection) -> str:
-    """Return a refusal as the engine sees it, in a sentence about the whole fleet."""
+    """Format a rejection with its reason code and causes, worded in terms of the whole cluster."""
     return around(refusal, _of_fleet(refusal))
 
 
 def text(refusal: Rejection) -> str:
-    """Return a refusal for a cluster's users."""
+    """Format a rejection for users as "Reason: message"."""
     return f"{refusal.reason.value}: {message(refusal)}"
 
 
 def message(refusal: Rejection) -> str:
-    """Return `text` without the reason. What the engine calls the cluster is only the nodes that the gang may use."""
+    """Format a rejection for users, without its reason code.
+
+    A cluster-wide shortage is worded in terms of the nodes that the gang may use, since only those were counted.
+    """
     if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
         return _of_fleet(refusal) + _bracketed(refusal)
     where = "among" if requests.decoded(refusal.resource).kind in requests.SINGLE else "on"
@@ -37,12 +40,12 @@ def message(refusal: Rejection) -> str:
 
 
 def detail(refusal: Rejection) -> str:
-    """Return the words for the causes of a refusal."""
+    """Format the causes of a rejection."""
     return wording.describe(refusal.causes)
 
 
 def around(refusal: Rejection, words: str) -> str:
-    """Return words between the reason and the detail."""
+    """Format "Reason: words (causes)" for a rejection."""
     return f"{refusal.reason.value}: {words}{_bracketed(refusal)}"
 
 
@@ -51,7 +54,7 @@ def _bracketed(refusal: Rejection) -> str:
 
 
 def _of_fleet(refusal: Rejection) -> str:
-    """Claim a lack of capacity only where that is known: a gang may wait beside free devices."""
+    """Format a rejection's main clause. It mentions capacity only if that is the reason, since devices may be free."""
     gang, missing = refusal.gang, refusal.missing
     match refusal.reason:
         case Reason.QUOTA:

@@ -1,4 +1,4 @@
-"""The message for each report of the life cycle."""
+"""Format the user-facing message for each `Report` that a gang's life cycle emits."""
 
 from collections.abc import Callable
 
@@ -30,7 +30,7 @@ NO_WORKERS = (
 
 
 def describe(ctx: Context, report: Report) -> str:
-    """Return the message of a report; its `detail` or `cause` for a topic that has no words of its own."""
+    """Format a report's message by its topic. Topics without a formatter use the report's `detail` or `cause`."""
     words = _WORDS.get(report.topic)
     return words(ctx, report) if words else report.detail or step_messages.text(report.cause)
 
@@ -42,12 +42,12 @@ def _unknown_scheduler(ctx: Context, report: Report) -> str:
 
 
 def claim_replaced(lost: list[pods.Pod]) -> str:
-    """Say why the first of some bound pods without devices does not start."""
+    """Format the message that the first pod in `lost` is bound with an unallocated claim and must be recreated."""
     return f"pod {lost[0].name} is bound and has a claim without devices, so it can't start and has to be recreated"
 
 
 def quota_exceeded(excess: inherited_claims.Excess) -> str:
-    """Say that an inherited claim keeps a tenant above its quota."""
+    """Format the warning that a tenant exceeds its quota because one of its pods inherited a shared claim."""
     quota = excess.quota
     return (
         f"ResourceClaim {excess.claim.key} counts for tenant {quota.tenant}, since {excess.pod.name} is its first pod "
@@ -66,7 +66,7 @@ def _volumes(ctx: Context, report: Report) -> str:
 
 
 def _with_volumes(ctx: Context, report: Report, text: str) -> str:
-    """Add the volumes that are being provisioned: one that pods share has them refused on all nodes but one."""
+    """Append to `text` the PVCs still being provisioned. A shared PVC makes its pods unschedulable on all other nodes."""
     volumes = _volumes(ctx, report)
     return f"{text}; {volumes}" if volumes else text
 

@@ -1,4 +1,4 @@
-"""The planner's answer about a Workload of Kueue, and the entry of ``status.admissionChecks`` that says it."""
+"""The results of Muster's Kueue admission check, and their encoding as `status.admissionChecks` entries."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -10,13 +10,13 @@ from scheduler.objects import kueue
 from scheduler.workloads import identities, well_known
 
 RETRY_S = (5, 600)
-"""Least and greatest delay of a retry in seconds."""
+"""The minimum and maximum retry delay, in seconds."""
 
 HOLD_S = 300.0
-"""Devices of a Workload that is Ready are kept so long for its pods; other checks may still be pending meanwhile.
+"""How long devices stay reserved for a Workload's pods after the check is Ready.
 
-Nothing else ends a reservation but the loss of quota. Without this bound another controller's check that never becomes Ready,
-or a job whose pods never come, would keep devices idle for ever.
+Apart from this timeout, only a loss of quota ends the reservation. Without it, another check that never becomes Ready,
+or a job that never creates its pods, would leave the devices idle forever.
 """
 
 MESSAGE_LENGTH = 1024
@@ -25,7 +25,7 @@ EXPIRED = "the pods were not created in time; the reserved devices were freed"
 
 EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for"
 NOTHING_KEPT = "no devices are reserved for it any more; its pods wait for capacity as they would without Kueue"
-"""What a check says that stays Ready, since the job has been admitted."""
+"""The message of a check whose reservation has ended, but which stays Ready because the job is admitted."""
 
 KEEPS_QUOTA = (
     "; it holds its Kueue quota between retries, which blocks Workloads that would fit: deactivate it (spec.active: "
@@ -35,22 +35,23 @@ KEEPS_QUOTA = (
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The gang has its devices.
+    """The admission check result Ready: devices are reserved for the gang.
 
     Attributes
     ----------
     gang : str
-        Name of the GangPlacement.
+        The name of the GangPlacement.
     decision_id : str
-        That of the gang; "" leaves it to the webhook.
+        The gang's decision id, or "" to let the webhook assign one.
     domain : str
-        Level and name of the tightest domain that holds the gang.
+        The level and name of the smallest domain that contains the gang.
     shared_name : str
-        By which annotation the pods belong together; "" where their owner says so.
+        The gang name annotation that groups the pods, or "" if their owner groups them.
     podsets : frozenset of str
-        Whose pods do.
+        The pod sets that get that annotation.
     provisional : bool
-        The pods will be of another gang, to which the devices go: they get nothing of this one.
+        The pods will form a different gang that inherits the devices, so they get no labels or annotations from this
+        one.
     """
 
     gang: str
@@ -63,19 +64,18 @@ class Start:
 
     @property
     def late(self) -> str:
-        """Return the one of the `podsets` without which the others start if they have to; "" for none."""
+        """The name of the pod set that the other pod sets may start without, or ""."""
         late = identities.late_set(self.shared_name)
         return late if late in self.podsets else ""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """There is no room now; `message` says what is missing. Nothing is reserved.
+    """The admission check result Retry: the gang does not fit now, and nothing is reserved.
 
-    When there will be room is not known: the run times of gangs are seldom declared, and others may come first. So the
-    delay is one length for all, short beside a job, and long enough that a queue of hundreds asks a few times a second.
-
-    `soon` says that terminating pods leave enough capacity: Kueue may have evicted them for this Workload.
+    The retry delay is fixed, because run times are rarely declared and other gangs may go first. It is short compared
+    to a job, yet hundreds of queued Workloads cause only a few retries per second. `soon` means that terminating pods
+    will free enough capacity: Kueue may have evicted them for this Workload.
     """
 
     message: str
@@ -84,19 +84,19 @@ class Wait:
 
     @property
     def delay_s(self) -> int:
-        """Return `retry_s` within its bounds: a long delay may starve others of quota, a short one spins."""
+        """`retry_s` clamped to `RETRY_S`. A long delay may starve others of quota, and a short one spins."""
         least, greatest = RETRY_S
         return int(min(max(self.retry_s, least), greatest))
 
     @property
     def with_quota(self) -> str:
-        """Return the message for a Workload that keeps its quota meanwhile."""
+        """The message, plus a note that the Workload holds its Kueue quota between retries."""
         return self.message[: MESSAGE_LENGTH - len(KEEPS_QUOTA)] + KEEPS_QUOTA
 
 
 @dataclass(frozen=True, slots=True)
 class Reject:
-    """There can be no room, or the request contradicts itself. Nothing is reserved."""
+    """The admission check result Rejected: the gang can never fit, or is invalid. Nothing is reserved."""
 
     message: str
 
@@ -108,7 +108,7 @@ STATES = {Start: "Ready", Wait: "Retry", Reject: "Rejected"}
 
 
 def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = False) -> dict[str, Any]:
-    """Return an entry of ``status.admissionChecks`` without its name; `retried` if the check has said Retry before."""
+    """Build a `status.admissionChecks` entry, without its name. `retried` means that an earlier result was Retry."""
     message = answer.with_quota if retried and isinstance(answer, Wait) and not answer.soon else answer.message
     status: dict[str, Any] = {
         "state": STATES[type(answer)],
@@ -120,19 +120,18 @@ def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = 
         size = sum(podset.count for podset in workload.podsets if podset.name in counted)
         name = workload.name if answer.gang else ""
         if workload.of_plain_pods:
-            # They have both from the webhook, and no template shows that. Another value would end the Workload for good.
+            # Plain pods already got both from the webhook, which no template shows. A conflict would fail the Workload.
             answer = replace(answer, gang="", decision_id="")
         status["podSetUpdates"] = [_update(podset, answer, size, name) for podset in workload.podsets]
     return status
 
 
 def _update(podset: kueue.PodSet, start: Start, size: int, workload: str) -> dict[str, Any]:
-    """Return what the pods of a pod set get on their way: the gang, the decision, and for people the domain.
+    """Build a pod set's `podSetUpdates` entry, with labels and annotations for the gang, decision id and domain.
 
-    Kueue does not start a job whose template already says something else under one of the keys, so what the template
-    says stays: the webhook and the planner settle labels and ids by themselves. No node selector: it would stay on the
-    job's template and bind the pods to this domain also when the gang is planned anew, after a node was lost say; each
-    pod is pinned to its own node when it is released.
+    Keys already in the template are skipped, because Kueue does not start a job on a conflict; the webhook and the
+    planner resolve those. No node selector is added, because it would tie the job to this domain even after replanning.
+    Each pod is instead pinned to its node when it is ungated.
     """
     there = podset.template.annotations
     notes = _new(names.DECISION, start.decision_id, there) | _new(names.DOMAIN, start.domain, there)

@@ -1,4 +1,4 @@
-"""What users read about ResourceQuotas that keep pods or claims from being created, or do not count their devices."""
+"""Messages about ResourceQuotas that block the creation of pods or claims, or fail to count their devices."""
 
 from collections.abc import Iterator
 
@@ -28,19 +28,19 @@ wording.define(
 
 
 def used_up(full: used_quotas.Shortage) -> str:
-    """Say which quota has too little left; "" for none."""
+    """Describe the exhausted ResourceQuota, or return "" if there is none."""
     return step_messages.text(full.cause)
 
 
 def too_small(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> str:
-    """Say which quota could not hold a gang even without others, and what helps; "" where that is not certain."""
+    """Describe a ResourceQuota that is too small for the gang even when otherwise unused, or return "" if unsure."""
     return step_messages.text(used_quotas.lasting_shortage(view, workload))
 
 
 def advice(
     view: gang_views.GangView, workload: observed_gangs.ObservedGang, full: used_quotas.Shortage, others: str = ""
 ) -> str:
-    """Say which quota is used up and what helps; `others` names gangs that wait with a part of it."""
+    """Describe an exhausted ResourceQuota with a remedy. `others` names waiting gangs whose pods also consume it."""
     if small := too_small(view, workload):
         return small
     every = view.known.indexed.in_namespace(workload.identity.namespace) if full.resource == "count/pods" else ()
@@ -55,5 +55,5 @@ def advice(
 
 
 def passed_by(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, str]]:
-    """Yield each quota that does not count the devices of a gang although it is meant to, with what to do."""
+    """Yield (ResourceQuota, advice) for each quota that is meant to limit the gang's devices but does not count them."""
     return ((quota, step_messages.text(cause)) for quota, cause in used_quotas.bypassed(known, workload))

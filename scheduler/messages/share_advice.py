@@ -1,4 +1,4 @@
-"""Finds claims that take more than they seem to ask for."""
+"""Find claims that consume more than they appear to request."""
 
 from collections.abc import Iterator, Mapping
 
@@ -12,7 +12,7 @@ wording.define(ShareRoundedUp="a share of {memory} is rounded up to whole thousa
 
 
 def whole_gpus(known: world.World, workload: observed_gangs.ObservedGang) -> list[str]:
-    """Return a sentence for each request of a pod with one whole GPU that asks for memory and not for milli."""
+    """Return a warning for each claim request that gets a whole GPU because it specifies memory but no milli share."""
     texts = {
         f"request {name} asks for {capacity['memory']} of memory without {claims.MILLI}, so it gets a whole GPU with "
         f'that much memory; for a share of that size, add {claims.MILLI}: "1" to its capacity.requests'
@@ -24,13 +24,13 @@ def whole_gpus(known: world.World, workload: observed_gangs.ObservedGang) -> lis
 
 @waits.when({reasons.Reason.GPUS})
 def rounded_up(wait: waits.Wait, _: gangs.Gang) -> list[Cause]:
-    """Return why a share may not get the memory that no claim names."""
+    """Return a cause if the gang requests a GPU share by memory, which is rounded up to thousandths of a GPU."""
     shares = _by_memory(wait.known, wait.workload, requests.RequestKind.SHARE)
     return [Cause.of("ShareRoundedUp", memory=capacity["memory"]) for _, capacity in shares][:1]
 
 
 def shared_claim(wait: waits.Wait) -> tuple[Cause, ...]:
-    """Return that several pods count as one, whose sum the refusal names."""
+    """Return a cause if pods that share a claim are placed as one, so that the rejection shows their summed requests."""
     if wait.refusal.permanent or wait.refusal.reason in (reasons.Reason.CPU, reasons.Reason.MEMORY):
         return wording.note(shared_claims.advice([member.pod for member in wait.workload.members], wait.known))
     return ()
@@ -39,7 +39,7 @@ def shared_claim(wait: waits.Wait) -> tuple[Cause, ...]:
 def _by_memory(
     known: world.World, workload: observed_gangs.ObservedGang, kind: requests.RequestKind
 ) -> Iterator[tuple[str, Mapping[str, object]]]:
-    """Yield name and capacities of the requests for memory, of pods that take one GPU in some way."""
+    """Yield (name, capacities) of each claim request that specifies memory, for roles with a single GPU of `kind`."""
     asked = {role.name: role.request for role in (workload.gang.roles if workload.gang else ())}
     single = {name for name, each in asked.items() if each.kind is kind and each.gpus == 1}
     pods = {member.role: member.pod for member in workload.members if member.role in single}.values()

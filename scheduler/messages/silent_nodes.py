@@ -1,6 +1,6 @@
-"""Nodes that should have GPUs and have never published any: a gang is not too large where only a driver is missing.
+"""Find nodes that should have GPUs but publish none, so that a missing driver is not mistaken for an oversized gang.
 
-Nodes of a device plugin are named too: their GPUs look free.
+Device plugin nodes are reported too, because their GPUs look free although they cannot serve claims.
 """
 
 import itertools
@@ -18,7 +18,7 @@ from scheduler.snapshot import admissions, topologies
 TYPE = "node.kubernetes.io/instance-type"
 
 NAMED = 3
-"""Nodes that are named."""
+"""The maximum number of nodes listed in a message."""
 
 wording.define(
     SelectedWithoutGPUs=lambda nodes: (
@@ -43,12 +43,12 @@ wording.define(
 
 @waits.when(device_holders.LACKING | {reasons.Reason.TOO_LARGE, reasons.Reason.NO_SUCH_NODE})
 def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the nodes that a gang selects and that publish no GPUs."""
+    """Yield causes naming the nodes that a gang selects but that publish no GPUs through DRA."""
     live, topology = wait.known.live, wait.compiled.topology
     if all(role.request.kind is requests.RequestKind.CPU for role in gang.roles):
         return
     selected = admissions.of_any_pod(topology, gang).selected
-    # These offer what the webhook turns into claims: they look free to whoever asked by that name.
+    # These nodes advertise a resource that the webhook converts to claims, so they look free to the user.
     offers = () if any(member.pod.plugin_devices for member in wait.workload.members) else _offers(live, topology)
     plugged = {topology.nodes[row].name: resource for row, resource in offers if selected[row]}
     if plugged:
@@ -62,9 +62,10 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield the nodes of each role that selects only such without GPUs, as the first of a pool is before its driver runs.
+    """Yield a cause for each GPU role that selects only nodes without GPUs, or selects nodes whose driver is down.
 
-    Or those whose driver is down: it may publish other devices than before, such as partitions.
+    A new pool's first node has no GPUs until its driver runs. A restarted driver may publish different devices, such as
+    partitions.
     """
     for role in (role for role in gang.roles if role.request.gpus):
         selected = admissions.admitted(topology, role.request.nodes).selected
@@ -82,7 +83,7 @@ def _has_plugin(live: fleet.Fleet, node: str) -> bool:
 
 @lru_cache(maxsize=1)
 def _offers(live: fleet.Fleet, topology: topologies.Topology) -> tuple[tuple[int, str], ...]:
-    """Return the nodes that offer an extended resource which becomes a claim, each with that resource."""
+    """Return (node row, resource) for each advertised extended resource that the webhook converts to claims."""
     nodes = (live.node(node.name) for node in topology.nodes) if live.options.claimed else ()
     offered = ((row, *each) for row, node in enumerate(nodes) if node for each in node.extended)
     return tuple((row, resource) for row, resource, count in offered if count and resource in live.options.claimed)
@@ -90,7 +91,7 @@ def _offers(live: fleet.Fleet, topology: topologies.Topology) -> tuple[tuple[int
 
 @lru_cache(maxsize=1)
 def _rows(live: fleet.Fleet, topology: topologies.Topology) -> tuple[int, ...]:
-    """Return the nodes without GPUs of whose instance type others have some."""
+    """Return the rows of nodes that have no GPUs although other nodes of the same instance type do."""
     nodes = (live.node(node.name) for node in topology.nodes)
     types = [dict(node.labels).get(TYPE) if node else None for node in nodes]
     with_gpus = {kind for kind, gpus in zip(types, topology.gpus.tolist(), strict=True) if kind and gpus}

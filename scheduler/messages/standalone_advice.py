@@ -1,4 +1,4 @@
-"""Finds pods that seem to belong together and are no gang, because Muster does not read their owner."""
+"""Find pods that seem to belong together but are not a gang, because Muster does not read their owner."""
 
 from scheduler.cluster import world
 from scheduler.model import names
@@ -8,7 +8,7 @@ from scheduler.workloads import identities, observed_gangs, operators, well_know
 
 
 def no_gang(known: world.World, workload: observed_gangs.ObservedGang) -> str:
-    """Say that a standalone pod starts without its peers, and what makes them a gang; "" for a pod without peers."""
+    """Return a warning with a remedy if a standalone pod has peers that it should probably start with, else ""."""
     if workload.identity.kind != identities.STANDALONE or not workload.members:
         return ""
     pod = workload.members[0].pod
@@ -28,7 +28,7 @@ def no_gang(known: world.World, workload: observed_gangs.ObservedGang) -> str:
 
 
 def _has_siblings(known: world.World, pod: pods.Pod) -> bool:
-    """Return whether a custom resource controls a pod, and others that ask for the same claims or extended resources."""
+    """Return whether a custom resource owns this pod and another live pod with the same device requests."""
     if "." not in pod.owner.api_version or pod.owner.kind in well_known.SERVICES or identities.is_cleanup(pod):
         return False
     asked = [ref.template for ref in pod.claims], pod.extended

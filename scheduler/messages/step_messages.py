@@ -1,4 +1,4 @@
-"""The words for the causes that the holds and the steps of the life cycle give."""
+"""Message templates for the causes that the life cycle's holds and steps report."""
 
 from collections.abc import Iterable
 
@@ -10,23 +10,23 @@ from scheduler.model.reasons import counted
 
 
 def text(cause: Cause | None) -> str:
-    """Return the words for a cause; "" for none."""
+    """Format a cause, or return "" for None."""
     return wording.describe([cause] if cause else [])
 
 
 def awaited(gang: TrackedGang) -> str:
-    """Say what an incomplete gang waits for."""
+    """Return a noun phrase for what an incomplete gang is waiting for, such as "2 more pods"."""
     workload = gang.workload
     return workload.waiting_for or text(workload.held) or counted(workload.missing, "more pod")
 
 
 def avoided(gang: TrackedGang) -> str:
-    """Say after a semicolon which nodes are not tried for a gang, and why nobody is evicted for it; "" for neither."""
+    """Return a message suffix on the nodes that a gang avoids after failures, and why it does not preempt, or ""."""
     return wording.suffix(gang.status.avoided)
 
 
 def unknown_scheduler(scheduler: str) -> str:
-    """Say that nothing shows that a scheduler exists."""
+    """Format the warning that a scheduler may not exist, because it has never bound or refused a pod."""
     return (
         f"no scheduler {scheduler} has bound or refused any pod, so it may not exist: install it, or recreate the pods "
         "with schedulerName: default-scheduler (the gang scheduling option of an operator overwrites that field)"
@@ -48,7 +48,7 @@ def _not_tried(by_kubelet: bool, until: Iterable[tuple[str, str]]) -> str:
     return f"not tried, since {why}: {', '.join(f'{node} until {time}' for node, time in until)}"
 
 
-# What a hold has a gang or a pod wait for.
+# Conditions that a held gang or pod waits for.
 wording.define(
     GroupBelowMinimum=lambda count, group: (
         f"{counted(count, 'more pod')} of {group} that can start: the gang is below its minimum"
@@ -77,7 +77,7 @@ wording.define(
     PodHeld=lambda causes: f"It waits for {wording.describe(causes)}",
 )
 
-# What follows from earlier refusals of its pods.
+# Consequences of earlier failures to bind or start the gang's pods.
 wording.define(
     NodesRefused=_not_tried,
     VolumeNotProvisioned=(

@@ -1,4 +1,4 @@
-"""The words for limits, shares and problems in the tree of tenants."""
+"""Message templates for tenant limits, fair shares and errors in the tenant tree."""
 
 from collections.abc import Iterable
 
@@ -9,7 +9,7 @@ from scheduler.model.causes import Cause
 from scheduler.model.reasons import some
 
 NAMED = 8
-"""GPU models that a message names."""
+"""The maximum number of GPU models listed in a message."""
 
 
 FIRST_TENANT = (
@@ -59,6 +59,6 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
 
 
 def describe(problems: Iterable[Cause]) -> str:
-    """Return the words for some problems of a tenant."""
+    """Format a tenant's problems, joined by semicolons."""
     templates = ((WORDS[problem.reason], dict(problem.facts)) for problem in problems)
     return "; ".join((each.format if isinstance(each, str) else each)(**facts) for each, facts in templates)

@@ -1,4 +1,4 @@
-"""Finds nodes that a gang may not use for now: they are reserved for others, unschedulable, or have pods that hang."""
+"""Find nodes that a gang cannot use now: reserved for other gangs, unschedulable, or with pods stuck terminating."""
 
 from collections.abc import Iterator
 
@@ -9,7 +9,7 @@ from scheduler.model import reasons
 from scheduler.model.causes import Cause
 
 NOT_FOR_CAPACITY = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
-"""Reasons to wait in which nodes play no part."""
+"""Rejection reasons that do not depend on nodes."""
 
 wording.define(
     ReservedForGang=lambda gang, nodes: (
@@ -23,7 +23,7 @@ wording.define(
 
 
 def reserved(wait: waits.Wait) -> Iterator[Cause]:
-    """Yield the gangs for which nodes are reserved that the waiting one could use."""
+    """Yield causes if nodes that the gang could use are reserved for a starving gang or another gang's followers."""
     machine, refusal = wait.machine, wait.refusal
     if refusal.reason in NOT_FOR_CAPACITY:
         return
@@ -44,7 +44,7 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
 
 
 def unschedulable(wait: waits.Wait) -> Iterator[Cause]:
-    """Yield the nodes that take no new pods, and the pods that do not terminate."""
+    """Yield causes listing the unschedulable nodes and the pods stuck terminating that affect the waiting gang."""
     entry = wait.machine.queue.waiting.get(wait.refusal.gang)
     gang = wait.workload.gang or (entry.gang if entry else None)  # its pods may be being recreated
     if wait.refusal.reason not in NOT_FOR_CAPACITY:

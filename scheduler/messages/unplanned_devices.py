@@ -10,7 +10,10 @@ from scheduler.objects import claims, pods
 
 
 def find(known: world.World, members: Sequence[pods.Pod]) -> tuple[pods.Pod, str] | None:
-    """Return the first pod with such a claim and what to tell it; None for a single pod, or one that is not Muster's."""
+    """Return (pod, warning) if these pods are not gang scheduled because they claim only devices Muster does not plan.
+
+    Returns None otherwise, and always for a single pod or an unmanaged namespace.
+    """
     living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
     if len(living) < 2 or not known.managed(living[0].namespace):
         return None

@@ -1,4 +1,4 @@
-"""What the cause finders know about a gang that waits."""
+"""The input of the cause finders, which explain why a gang waits."""
 
 import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -15,26 +15,30 @@ from scheduler.workloads import observed_gangs, outlines
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wait:
-    """A refused gang in its cluster.
+    """A gang that could not be placed, with the rejection and the cluster state needed to explain it.
 
     Attributes
     ----------
-    planned, for_kueue, avoids_nodes : bool
-        Whether it has a plan; whether Kueue's check asks for it; whether nodes that refused its pods are excluded for it.
+    planned : bool
+        Whether the gang has a plan.
+    for_kueue : bool
+        Whether the result is for Kueue's admission check.
+    avoids_nodes : bool
+        Whether nodes that refused the gang's pods earlier are excluded.
     companions : sequence of Pod
-        Its pods without devices.
+        The gang's pods without devices.
     budgets : sequence of str
-        The PodDisruptionBudgets that forbid restarting it.
+        The PodDisruptionBudgets that forbid restarting the gang.
     reserved_until : mapping of gang key to float
-        When gangs lose the devices that are reserved for Kueue's pods.
+        The expiry of each device reservation made for Kueue.
     idle : mapping of gang key to sequence of Grant
         Devices that gangs hold for missing pods.
     cooldown_end : callable
-        Returns by a gang's key when its cooldown ends, by the wall clock.
+        Maps a gang key to the Unix time at which its preemption cooldown ends.
     overdue : callable
-        Returns words for the pods that should have terminated on the nodes of a gang, or on all nodes for None.
+        Describes the pods stuck terminating on a gang's eligible nodes, or on all nodes for None.
     epoch_s : float
-        Seconds since 1970 when the machine's time was 0.
+        The Unix time at which the decision machine's clock was 0.
     """
 
     known: world.World
@@ -60,7 +64,7 @@ GangFinder = Callable[[Wait, gangs.Gang], Iterable[Cause]]
 
 
 def when(among: Collection[reasons.Reason] = frozenset(reasons.Reason)) -> Callable[[GangFinder], Finder]:
-    """Make a finder that applies to refusals for some reasons, and only while the gang's requests can be read."""
+    """Decorate a cause finder to run only for rejection reasons in `among`, and only if the gang could be derived."""
 
     def decorate(find: GangFinder) -> Finder:
         @functools.wraps(find)
