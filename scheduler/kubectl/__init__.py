@@ -1,6 +1,6 @@
-"""``kubectl muster``: what the scheduler knows and decided, for people at a terminal and for programs.
+"""The `kubectl muster` plugin, which shows the scheduler's state and decisions.
 
-records -- the same answers, shorter, from GangPlacements and Events, where the scheduler can't be reached
-tables  -- answers as tables; views -- answers as text around them
-cli     -- the command; completion -- its words for the shell
+cli      the commands; `completion` provides shell completion
+records  fallback responses from GangPlacements and Events, for when the scheduler is unreachable
+views    human-readable output, written through `tables`
 """

@@ -1,7 +1,7 @@
-"""The plugin's answers as tools of agents: a server of the Model Context Protocol on standard input and output.
+"""A Model Context Protocol (MCP) server on standard input and output that offers the plugin's queries as tools.
 
-Only what a server of tools has to answer is here. The protocol's own library would bring a web server and a settings framework
-into a plugin that starts for every command.
+Only the tools part of the protocol is implemented. The official library would add a web server and a settings framework
+to a plugin that starts for every command.
 """
 
 import importlib.metadata
@@ -16,29 +16,29 @@ import orjson
 from scheduler.common.apiserver import priorities
 
 VERSIONS = ("2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05")
-"""Of the protocol with a handshake, newest first; a client that wants another one gets the newest, and may leave."""
+"""Supported MCP versions with a handshake, newest first. A client that requests another is offered the newest."""
 
 STATELESS = "2026-07-28"
-"""The version without a handshake: each request says which version it speaks, and what its client can do."""
+"""The MCP version without a handshake, in which each request carries its version and client capabilities."""
 
 ABOUT = "io.modelcontextprotocol/"
-"""Before the names of what the protocol itself says in ``_meta``."""
+"""The prefix of MCP's own keys in `_meta`."""
 
 CACHED = {"ttlMs": 300_000, "cacheScope": "public"}
-"""The tools change only with the program."""
+"""Cache hints for the tool list, which changes only with the program."""
 
 PARSE, INVALID, NO_METHOD, BAD_PARAMETERS, INTERNAL, NO_VERSION = -32700, -32600, -32601, -32602, -32603, -32022
 
 AT_ONCE = 8
-"""Messages that are answered at the same time."""
+"""The number of messages handled concurrently."""
 
 Answer = dict[str, Any]
 Ask = Callable[[str, Mapping[str, str], bytes | None], Answer]
-"""Asks the scheduler: path, parameters, body."""
+"""Sends (path, query parameters, body) to the scheduler and returns its response."""
 
 
 class BadCall(Exception):
-    """A message that can't be answered, with the code of JSON-RPC that says why."""
+    """A protocol-level error, with its JSON-RPC error code."""
 
     def __init__(self, code: int, text: str, data: Answer | None = None) -> None:
         super().__init__(text)
@@ -46,20 +46,20 @@ class BadCall(Exception):
 
 
 class BadArguments(Exception):
-    """Arguments that a tool can't take; the agent reads why, and tries others."""
+    """Invalid tool arguments. The message is returned as the tool's result, so that the agent can correct them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tool:
-    """One question.
+    """An MCP tool that maps to one route of the explain API.
 
     Attributes
     ----------
     path : str
-        Of the scheduler, with arguments in braces; the others go into the query.
+        The route, with path arguments in braces. Other arguments become query parameters.
     arguments : dict of name to JSON schema
     body : str
-        The argument that is sent as the body, "" for none.
+        The argument that is sent as the request body, or "".
     """
 
     name: str
@@ -70,7 +70,7 @@ class Tool:
     body: str = ""
 
     def described(self) -> Answer:
-        """Return the tool as clients list it."""
+        """Return this tool's entry for a `tools/list` response."""
         schema = {
             "type": "object",
             "properties": dict(self.arguments),
@@ -81,12 +81,9 @@ class Tool:
         return {"name": self.name, "description": self.text, "inputSchema": schema, "annotations": hints}
 
     def ask(self, scheduler: Ask, given: Mapping[str, Any], namespace: str) -> Answer:
-        """Return the scheduler's answer. An argument that is null counts as left out.
+        """Validate the tool's arguments, call its route on the scheduler, and return the response.
 
-        Raises
-        ------
-        BadArguments
-            They are missing, unknown, or of another type.
+        Null arguments count as omitted. Raises `BadArguments` for missing, unknown or mistyped arguments.
         """
         given = {name: _whole(value) for name, value in given.items() if value is not None}
         for name in self.required:
@@ -110,7 +107,7 @@ TYPES = {"string": str, "integer": int}
 
 
 def _whole(value: Any) -> Any:
-    """Return a number without its fraction if that is zero: in JSON Schema 5.0 is an integer."""
+    """Convert an integral float to int, since JSON Schema treats 5.0 as an integer. Other values are unchanged."""
     return int(value) if isinstance(value, float) and value.is_integer() else value
 
 
@@ -131,7 +128,7 @@ PRIORITY = _number(
 REPLICAS = _number("Maximum number of copies to count. Defaults to 1.", 1, 1000)
 
 LISTED = 50
-"""Gangs in a list, if the agent asks for no other number. Clients refuse long answers, some from 25,000 tokens on."""
+"""The default number of gangs listed. Clients reject long responses, some at 25,000 tokens."""
 
 TOOLS = (
     Tool(
@@ -179,25 +176,19 @@ TOOLS = (
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """Answers one client.
-
-    Parameters
-    ----------
-    problems : tuple of exception types
-        What may go wrong with a question; the agent reads the message.
-    """
+    """An MCP server for one client. Exceptions of the types in `problems` are returned to the agent as tool errors."""
 
     scheduler: Ask
     namespace: str
     problems: tuple[type[Exception], ...]
 
     def serve(self, messages: Iterable[bytes], out: BinaryIO) -> None:
-        """Answer messages, one on each line, until there are no more; a question that takes long holds up no other."""
+        """Handle newline-delimited JSON-RPC messages concurrently until the input ends, writing responses to `out`."""
 
         def respond(line: bytes) -> None:
             answer = self.answer(line)
             if answer is not None:
-                out.write(orjson.dumps(answer) + b"\n")  # at once: others write too
+                out.write(orjson.dumps(answer) + b"\n")  # a single write, because other threads write too
                 out.flush()
 
         with futures.ThreadPoolExecutor(AT_ONCE) as pool:
@@ -205,7 +196,7 @@ class Server:
                 pool.submit(respond, line)
 
     def answer(self, line: bytes) -> Answer | list[Answer] | None:
-        """Return the answer to a message or to a batch of them, None for what wants none."""
+        """Return the response to a JSON-RPC message or batch, or None if it needs no response."""
         try:
             message = orjson.loads(line)
         except orjson.JSONDecodeError as problem:
@@ -264,7 +255,7 @@ class Server:
 
 
 def _shortened(answer: Answer) -> Answer:
-    """Name the devices of each pod in one text: in full, those of 64 pods are more than clients take."""
+    """Collapse each pod's devices into one string of names, in place. Full entries for 64 pods exceed client limits."""
     for gang in (answer, *answer.get("gangs", ())):
         for member in gang.get("members", ()):
             member["devices"] = ",".join(device["device"] for device in member["devices"])
@@ -272,18 +263,13 @@ def _shortened(answer: Answer) -> Answer:
 
 
 def _refusal(number: Any, problem: BadCall) -> Answer:
-    """Return an error; it has no id where that of the request is not known."""
+    """Build a JSON-RPC error response for the request id `number`, which is omitted if None."""
     error = {"code": problem.code, "message": str(problem)} | ({"data": problem.data} if problem.data else {})
     return {"jsonrpc": "2.0"} | ({} if number is None else {"id": number}) | {"error": error}
 
 
 def _parameters(message: Answer) -> Answer:
-    """Return what a request says beside its method.
-
-    Raises
-    ------
-    BadCall
-    """
+    """Return a request's `params`. Raises `BadCall` if it or its `_meta` is not an object."""
     given = message.get("params") or {}
     if not isinstance(given, dict) or not isinstance(given.get("_meta") or {}, dict):
         raise BadCall(BAD_PARAMETERS, "params or its _meta is no object")
@@ -291,12 +277,9 @@ def _parameters(message: Answer) -> Answer:
 
 
 def _is_stateless(given: Mapping[str, Any]) -> bool:
-    """Return whether a request speaks the version without a handshake.
+    """Return whether a request uses the MCP version without a handshake.
 
-    Raises
-    ------
-    BadCall
-        It speaks a version that is not known here, or does not say what its client can do.
+    Raises `BadCall` for an unsupported version, or missing client capabilities.
     """
     about = given.get("_meta") or {}
     version = about.get(f"{ABOUT}protocolVersion")

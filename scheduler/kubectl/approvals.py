@@ -1,4 +1,4 @@
-"""What people have to agree to before the gateway lets it pass: Approvals, and answers to them."""
+"""List, approve and deny Approval objects: agent requests that the gateway holds until a person decides."""
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths, timestamps
@@ -8,19 +8,13 @@ from scheduler.model import names
 
 PLURAL = "approvals"
 DETAILS = ("target", "headers", "body", "context")
-"""What else an answer holds for; too long for a column."""
+"""Further request fields that an approval covers. They are too long for table columns."""
 
 AUTHENTICATION = "authentication.k8s.io/v1"
 
 
 async def listed(api: client.Client, namespace: str) -> scheduler_client.Answer:
-    """Return the Approvals, those that wait first, then the newest.
-
-    Raises
-    ------
-    Refused
-        The API server knows no Approvals.
-    """
+    """List a namespace's Approvals, pending first and then newest first. Raises `Refused` if the CRD is missing."""
     try:
         items, _ = await api.list(paths.of(names.API_VERSION, PLURAL, namespace))
     except errors.NotFound as error:
@@ -31,12 +25,9 @@ async def listed(api: client.Client, namespace: str) -> scheduler_client.Answer:
 
 
 async def answered(api: client.Client, namespace: str, ticket: str, state: str, reason: str) -> scheduler_client.Answer:
-    """Answer an Approval in the name of whom the API server takes us for, and return it.
+    """Approve or deny an Approval as the authenticated user, and return the updated object.
 
-    Raises
-    ------
-    Refused
-        There is no such Approval, or it is answered already.
+    Raises `Refused` if it does not exist or has already been decided.
     """
     path = paths.of(names.API_VERSION, PLURAL, namespace, ticket)
     try:
@@ -51,13 +42,13 @@ async def answered(api: client.Client, namespace: str, ticket: str, state: str, 
     review = {"apiVersion": AUTHENTICATION, "kind": "SelfSubjectReview"}
     user = (await api.create(paths.of(AUTHENTICATION, "selfsubjectreviews"), review))["status"]["userInfo"]["username"]
     status = {"state": state, "by": user, "at": timestamps.timestamp()} | ({"reason": reason} if reason else {})
-    version = {"resourceVersion": item["metadata"]["resourceVersion"]}  # no other answer has come meanwhile
+    version = {"resourceVersion": item["metadata"]["resourceVersion"]}  # fails if someone else decided meanwhile
     answer: scheduler_client.Answer = await api.patch(f"{path}/status", {"metadata": version, "status": status})
     return answer
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
-    """Write the list."""
+    """Print Approvals as a table, followed by the request details of the pending ones."""
     if not answer["approvals"]:
         paper.line("Nothing waits for an approval.")
         return
@@ -84,7 +75,7 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
 
 
 def sentence(paper: tables.Paper, item: JsonObject) -> None:
-    """Write what an answer means."""
+    """Print one line stating what a decided Approval allows or denies."""
     spec = item["spec"]
     if _state(item) == "Denied":
         paper.line(f"Denied: {spec['principal']} may not {spec['wants']}.")

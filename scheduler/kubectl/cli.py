@@ -52,7 +52,7 @@ Fallback = Callable[["client.Client"], Awaitable[scheduler_client.Answer]]
 
 
 def common(command: Command) -> Command:
-    """Give a command the options that all have."""
+    """Add the output format and connection options that all commands share."""
     file = click.Path(exists=True, dir_okay=False, path_type=Path)
     for add in (
         click.option(
@@ -109,7 +109,7 @@ def namespaced(command: Command) -> Command:
 
 
 class Call:
-    """One call: where to ask, and how to write what is said."""
+    """The shared options of one command invocation, with methods to query the scheduler and print the response."""
 
     def __init__(self, values: dict[str, Any]) -> None:
         names = ("kubeconfig", "context", "server", "ca", "service", "server_name", "user", "groups")
@@ -119,21 +119,20 @@ class Call:
 
     @property
     def json(self) -> bool:
-        """Return whether the answer is written as JSON."""
         return self.output == "json"
 
     @property
     def namespace(self) -> str:
-        """Return the namespace that was named, else that of the context."""
+        """The namespace from `-n`, or else from the kubeconfig context."""
         return self._namespace or scheduler_client.namespace(self.where)
 
     @property
     def home(self) -> str:
-        """Return the namespace that was named, else Muster's own."""
+        """The namespace from `-n`, or else the one in which Muster is installed."""
         return self._namespace or self.where.service.partition("/")[0]
 
     def ask_api_server(self, question: Fallback) -> scheduler_client.Answer:
-        """Return what the API server itself answers."""
+        """Run the coroutine function `question` with an API server client, and return its result."""
 
         async def ask() -> scheduler_client.Answer:
             async with scheduler_client.api_server(self.where) as api:
@@ -148,7 +147,7 @@ class Call:
         body: bytes | None = None,
         fallback: Fallback | None = None,
     ) -> scheduler_client.Answer:
-        """Return the scheduler's answer, or what the API server's objects say if it can't be reached."""
+        """Query the scheduler. If it is unreachable, warn and run `fallback`, if given, against the API server."""
         return asyncio.run(self._ask(path, body, fallback, params))
 
     async def _ask(
@@ -165,7 +164,7 @@ class Call:
                 return await fallback(api)
 
     def write(self, answer: scheduler_client.Answer, view: Callable[[tables.Paper], None]) -> None:
-        """Write an answer as it is, or as people read it, with a note if no leader gave it."""
+        """Print a response as JSON or YAML if `-o` was given, else through `view`, with a note if a standby served it."""
         by = answer.get("by") or {}
         if self.output:
             sys.stdout.write(FORMATS[self.output](answer))
@@ -224,7 +223,7 @@ def explain() -> None:
 
 
 def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
-    """Return the gangs or pods that a user may mean who presses the tab key; none where the scheduler doesn't answer."""
+    """Return the gang names that start with `begun`, for shell completion. Any error gives an empty list."""
     values = dict.fromkeys(("kubeconfig", "context", "ca", "output"))
     values |= {
         "server": "",
@@ -239,7 +238,7 @@ def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> l
         call = Call(values | given)
         with contextlib.redirect_stderr(io.StringIO()):
             answer = call.ask("/explain/gangs", {"namespace": call.namespace, "limit": "5000"})
-    except Exception:  # a shell that completes has no place for problems
+    except Exception:  # shell completion cannot show errors
         return []
     return sorted(gang["name"] for gang in answer["gangs"] if gang["name"].startswith(begun))
 
@@ -298,7 +297,7 @@ def topology(under: str, depth: int, **values: Any) -> None:
 
 
 def _path_of_domain(name: str, domains: Sequence[Mapping[str, Any]], refused: scheduler_client.Refused) -> str:
-    """Return the path of the only domain that the table shows by a name."""
+    """Resolve a short domain name to its full path. Raise `refused` if none matches, or a usage error if several do."""
     paths = [str(domain["name"]) for domain in domains if str(domain["name"]).endswith(f"/{name}")]
     if not paths:
         raise refused
@@ -393,7 +392,7 @@ def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replica
 
 
 def _policies(name: str) -> list[bytes]:
-    """Return the objects of ``--policy``. They are read here, so that an error names the file and its line."""
+    """Load `--policy` and return its objects as YAML. Parsing it locally lets errors name the file and line."""
     try:
         return [yaml.safe_dump(proposals.as_object(each)).encode() for each in proposals.load(name)]
     except bad_input.BadInput as error:
@@ -401,7 +400,7 @@ def _policies(name: str) -> list[bytes]:
 
 
 def _count(call: Call, params: Mapping[str, str], body: bytes) -> None:
-    """Write how many copies could start, and end with the code that says when all of them can."""
+    """Query and print how many copies could start, then exit with the `STARTS` code for now, later or never."""
     try:
         answer = call.ask("/explain/capacity", params, body)
     except (
@@ -410,7 +409,7 @@ def _count(call: Call, params: Mapping[str, str], body: bytes) -> None:
     ) as problem:  # their usual codes mean something else here
         raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
     call.write(answer, lambda paper: views.capacity(paper, answer))
-    together = answer.get("starts", "now")  # an older scheduler does not say it
+    together = answer.get("starts", "now")  # older schedulers omit this field
     starts = [together, *(gang["starts"] for gang in answer["gangs"])]
     raise click.exceptions.Exit(max(STARTS[each] for each in starts))
 

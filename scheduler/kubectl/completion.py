@@ -1,6 +1,6 @@
-"""The command ``kubectl_complete-muster``, which kubectl asks what may come next in ``kubectl muster``.
+"""The `kubectl_complete-muster` executable, which kubectl calls for shell completion of `kubectl muster`.
 
-It prints a line for each word, with its meaning after a tab, and at last a number: 4 keeps the shell from offering files.
+It prints one candidate per line, with its description after a tab, and then a directive: 4 disables file completion.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ FILES, NO_FILES = 0, 4
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Print what may stand in the place of the last argument."""
+    """Print the shell completions for the last argument."""
     *before, begun = (sys.argv[1:] if arguments is None else arguments) or [""]
     completer = shell_completion.ShellComplete(cli.group, {}, "kubectl-muster", "")
     items = completer.get_completions(before, begun)

@@ -1,7 +1,7 @@
-"""``kubectl muster console``: the console in a browser of this machine, with the rights of who runs the command.
+"""`kubectl muster console`: serve the web console on localhost, with the invoking user's RBAC permissions.
 
-The page comes from this program, its answers through the API server from the scheduler. The address has a secret in it, since
-other users of this machine reach the port too.
+This program serves the page, and forwards its queries to the scheduler through the API server. The URL contains a
+secret, because other local users can reach the port.
 """
 
 import asyncio
@@ -20,13 +20,12 @@ UNANSWERED = (scheduler_client.Unreachable, *errors.FAILED)
 
 @dataclass(slots=True, eq=False)
 class Relay:
-    """Asks the scheduler what a page asks."""
+    """Serves the console's files and proxies its queries to the scheduler, under a secret URL prefix."""
 
     scheduler: scheduler_client.Scheduler
     secret: str = field(default_factory=lambda: secrets.token_urlsafe(16))
 
     def app(self) -> web.Application:
-        """Return the application."""
         app = web.Application()
         app.router.add_get(f"/{self.secret}/console/{{name:[a-z.]*}}", self._page)
         app.router.add_get(f"/{self.secret}/explain/{{path:.+}}", self._answer)

@@ -15,7 +15,7 @@ MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
 
 
 async def examined(where: scheduler_client.Location, bundle: Path | None) -> scheduler_client.Answer:
-    """Return all findings, and what the bundle lacks."""
+    """Run the doctor checks, or an installation preview if Muster is absent, and optionally write a support bundle."""
 
     async def ask(path: str) -> scheduler_client.Answer:
         plain, _, query = path.partition("?")
@@ -25,7 +25,7 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
     async with scheduler_client.api_server(where) as api:
         whole = health_checks.Examined(api, where.service.partition("/")[0], ask)
         absent, changes = False, None
-        with contextlib.suppress(*errors.FAILED):  # the checks of an installation report it
+        with contextlib.suppress(*errors.FAILED):  # the health checks report this error
             absent = not where.server and await installation_preview.is_absent(api, whole.namespace)
         if observers := await observer_findings.observers(api, whole.namespace):
             absent, findings = False, [finding async for finding in observer_findings.examine(api, observers)]
@@ -42,7 +42,7 @@ async def examined(where: scheduler_client.Location, bundle: Path | None) -> sch
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
-    """Write the findings, each remedy below its fault."""
+    """Print the doctor's findings with their remedies, any previewed changes, and a summary."""
     installed = answer.get("installed", True)
     if not installed:
         paper.line("Muster is not installed. This is what the chart would change with its default values.")

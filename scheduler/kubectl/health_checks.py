@@ -1,6 +1,6 @@
-"""Is an installation whole? One finding for each part, with what helps where it is not.
+"""Health checks for a Muster installation, with a finding per component and a remedy for each problem.
 
-It looks at the cluster from outside, with the rights of who asks: at the pods, their connections, the nodes and the gangs.
+They run with the user's RBAC permissions, and cover Muster's pods, their connections, the nodes and the gangs.
 """
 
 import datetime
@@ -18,14 +18,14 @@ from scheduler.kubectl import views
 from scheduler.model import reasons
 
 OLDEST = (1, 34, 2)
-"""Before this version of Kubernetes, pods could get devices that others had."""
+"""The oldest supported Kubernetes version. Earlier ones could give a pod devices that were already in use."""
 
 PARTS = {
     "muster-scheduler": "scheduler",
     "muster-dra-driver": "driver pods",
     "muster-gateway": "gateway",
 }
-"""Labels `app.kubernetes.io/name` of the pods, with what findings call them."""
+"""Display names of Muster's components, by `app.kubernetes.io/name` label."""
 
 IMAGES = "set image.registry of the chart to where your images are, and image.pullSecrets if it asks for a password"
 
@@ -39,7 +39,7 @@ REMEDIES = {
 }
 
 STUCK_S = 600.0
-"""A plan is written within seconds."""
+"""How long a gang may be Allocating before it counts as stuck. Writing a plan normally takes seconds."""
 
 
 Ask = Callable[[str], Awaitable[scheduler_client.Answer]]
@@ -47,7 +47,7 @@ Ask = Callable[[str], Awaitable[scheduler_client.Answer]]
 
 @dataclass(frozen=True, slots=True)
 class Examined:
-    """What is looked at: the API server, Muster's namespace, and the scheduler itself by its explain routes."""
+    """The installation to check: an API client, Muster's namespace, and a function that queries the explain API."""
 
     api: client.Client
     namespace: str
@@ -55,7 +55,7 @@ class Examined:
 
 
 async def examine(examined: Examined, now: datetime.datetime) -> AsyncIterator[Finding]:
-    """Look at each part in turn; what this user may not see is a finding too."""
+    """Run all health checks and yield their findings. A check that cannot run, as without permission, yields one too."""
     for subject, check in (("kubernetes", _kubernetes), ("pods", _pods)):
         async for finding in _tried(subject, check, examined):
             yield finding
@@ -85,7 +85,7 @@ async def _kubernetes(examined: Examined) -> AsyncIterator[Finding]:
 
 
 def too_old(subject: str, version: str) -> Finding | None:
-    """Return the finding for a version of Kubernetes that Muster does not support."""
+    """Return a failing finding if a Kubernetes version is older than `OLDEST`, else None."""
     numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
     if not numbers or numbers >= OLDEST[: len(numbers)]:
         return None
@@ -93,7 +93,7 @@ def too_old(subject: str, version: str) -> Finding | None:
 
 
 async def _pods(examined: Examined) -> AsyncIterator[Finding]:
-    """Count the pods of each part that are ready, and name what is wrong with the others."""
+    """Yield findings on the readiness of each Muster component's pods, and on mismatched image versions."""
     selector = f"app.kubernetes.io/name in ({','.join(PARTS)})"
     items, _ = await examined.api.list(paths.of("v1", "pods", examined.namespace), labelSelector=selector)
     versions: dict[str, set[str]] = {}
@@ -126,7 +126,7 @@ async def _pods(examined: Examined) -> AsyncIterator[Finding]:
 
 
 def _trouble(pod: JsonObject, namespace: str) -> tuple[str, str] | None:
-    """Return what keeps a pod from being ready and what helps, None if nothing does."""
+    """Return (problem, remedy) for a pod that is not ready, or None if it is ready or has succeeded."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     conditions = {each["type"]: each for each in status.get("conditions") or ()}
     if (conditions.get("Ready") or {}).get("status") == "True" or status.get("phase") == "Succeeded":
@@ -150,7 +150,7 @@ def _trouble(pod: JsonObject, namespace: str) -> tuple[str, str] | None:
 
 
 async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
-    """Ask the scheduler which devices and nodes it can't use."""
+    """Query the scheduler, and yield findings on unusable nodes, failed GPUs and the GPU count."""
     top = await examined.ask("/explain/top?limit=0")
     by, devices, left_out = top["by"], top["devices"], top.get("leftOut") or []
     if not by.get("leads"):
@@ -174,7 +174,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
 
 
 async def _gangs(examined: Examined) -> AsyncIterator[Finding]:
-    """Ask the scheduler for gangs that stand still."""
+    """Query the scheduler, and yield findings on rejected gangs and gangs stuck in Allocating."""
     answer = await examined.ask("/explain/gangs?limit=5000")
     gangs, now = answer["gangs"], timestamps.seconds(answer["by"]["at"])
     rejected = [f"{gang['namespace']}/{gang['name']}" for gang in gangs if gang["state"] == "Rejected"]

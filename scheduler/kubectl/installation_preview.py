@@ -27,7 +27,7 @@ LISTED = (
     (paths.RESOURCE, "deviceclasses"),
     (paths.RESOURCE, "devicetaintrules"),
 )
-"""All that the preview needs permission to list."""
+"""The resources that the preview needs permission to list."""
 
 POD_SECURITY = "pod-security.kubernetes.io/enforce"
 
@@ -36,10 +36,10 @@ ACTIONS = {"TakeOver": "would take over", "StandBy": "would stand by", "NoPod": 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """What is known of a cluster without Muster.
+    """The facts that the installation preview needs about a cluster without Muster.
 
-    `namespace` is where Muster would go, and `namespaces` has the labels of all that exist. `taken_classes` are DeviceClasses
-    with names of the chart's that Helm would not adopt.
+    `namespace` is the target namespace, and `namespaces` has the labels of all existing ones. `taken_classes` are
+    existing DeviceClasses that collide with the chart's and that Helm would not adopt.
     """
 
     version: str
@@ -80,7 +80,10 @@ async def is_absent(api: client.Client, namespace: str) -> bool:
 
 
 async def preview(api: client.Client, namespace: str) -> tuple[list[Finding], JsonDict | None]:
-    """Return the findings, and the changes for programs; None for those if the cluster can't take Muster or can't be read."""
+    """Preview an installation: return the findings and the machine-readable changes.
+
+    The changes are None if the cluster is unsupported or cannot be read.
+    """
     version = str((await api.get("/version")).get("gitVersion", ""))
     if old := health_checks.too_old("kubernetes", version):
         return [old], None
@@ -91,7 +94,7 @@ async def preview(api: client.Client, namespace: str) -> tuple[list[Finding], Js
 
 
 async def _obstacles(api: client.Client) -> list[Finding]:
-    """Try each list once, so that all missing permissions are named together."""
+    """Try listing each required resource, and return a finding for a missing DRA API or for all missing permissions."""
     refused = []
     for api_version, plural in LISTED:
         try:
@@ -240,7 +243,7 @@ def _changes(cluster: Cluster) -> JsonDict:
 
 
 def table(paper: tables.Paper, changes: Mapping[str, Any]) -> None:
-    """Write the changes that the findings only count."""
+    """Print the previewed changes as tables: the driver's action by node, the webhooks, and cluster-scoped objects."""
     groups: dict[tuple[str, str], list[str]] = {}
     for node in changes["nodes"]:
         groups.setdefault((node["driver"], node["why"]), []).append(node["name"])

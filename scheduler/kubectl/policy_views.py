@@ -1,4 +1,4 @@
-"""What other scoring policies would change, as people read it."""
+"""Terminal output of `kubectl muster whatif --policy`."""
 
 from scheduler.kubectl import tables
 from scheduler.kubectl.views import Answer
@@ -8,7 +8,7 @@ LISTED = 20
 
 
 def trial(paper: tables.Paper, answer: Answer) -> None:
-    """Write the figures of both sides, and the largest gangs that differ."""
+    """Print a comparison of the current and proposed scoring policies, and the largest gangs that they affect."""
     paper.line(f"Tried: {answer['tried']}.", "bold")
     if not answer["gangs"]:
         paper.line("No gang runs or waits, so there is nothing to compare. Add -f to try a manifest.")

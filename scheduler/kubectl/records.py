@@ -1,4 +1,4 @@
-"""The answers about gangs, as far as GangPlacements and Events have them: for when the scheduler can't be reached."""
+"""Build explain responses from GangPlacements and Events, for when the scheduler is unreachable."""
 
 from typing import Any
 
@@ -12,13 +12,13 @@ NOTE = (
 )
 
 EVENTS = 50
-"""The newest Events of a gang that are shown."""
+"""The maximum number of Events shown for a gang, counted from the newest."""
 
 BY = {"identity": "", "leads": False, "at": "", "note": NOTE}
 
 
 async def gangs(api: client.Client, namespace: str, state: str, most: int) -> scheduler_client.Answer:
-    """Return the list of gangs as the scheduler would; "" for all namespaces and states."""
+    """List up to `most` gangs from GangPlacements, in the explain API's format. "" matches any namespace or state."""
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
     lines = [line(item) for item in items]
     chosen = [gang for gang in lines if state.lower() in ("", str(gang["state"]).lower())]
@@ -27,12 +27,9 @@ async def gangs(api: client.Client, namespace: str, state: str, most: int) -> sc
 
 
 async def gang(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:
-    """Return one gang, by its own name or by that of its owner.
+    """Explain a gang from its GangPlacement and Events. `name` is the gang's or its owner's.
 
-    Raises
-    ------
-    Refused
-        There is none, or there are several.
+    Raises `Refused` unless exactly one gang matches.
     """
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
     named = [item for item in items if item["metadata"]["name"] == name] or [
@@ -49,13 +46,7 @@ async def gang(api: client.Client, namespace: str, name: str) -> scheduler_clien
 
 
 async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:
-    """Return one pod with its place in a plan.
-
-    Raises
-    ------
-    Refused
-        There is no such pod.
-    """
+    """Explain a pod from its Events and the GangPlacement that lists it. Raises `Refused` if it does not exist."""
     try:
         item: JsonObject = await api.get(paths.of("v1", "pods", namespace, name))
     except errors.NotFound as error:
@@ -87,7 +78,7 @@ async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client
 
 
 def line(item: JsonObject) -> scheduler_client.Answer:
-    """Return a GangPlacement as a gang is listed."""
+    """Convert a GangPlacement to a row of the gang list."""
     metadata, spec, status = item["metadata"], item["spec"], item.get("status") or {}
     plan, roles = spec.get("plan") or {}, spec.get("roles") or ()
     planned = plan.get("pods") or ()
@@ -148,7 +139,7 @@ def _refusal(status: JsonObject) -> scheduler_client.Answer:
 
 
 def _why(status: JsonObject) -> str:
-    """Return the message as the scheduler says it: a refusal begins with its reason."""
+    """Return a GangPlacement's status message, prefixed with the reason code if it is a rejection."""
     reason, text = status.get("reason", ""), str(status.get("message", ""))
     refused = reason in {each.value for each in reasons.Reason}
     return f"{reason}: {text}" if refused and reason not in text else text
@@ -186,18 +177,18 @@ def _owner(item: JsonObject) -> str:
 
 
 def _called(name: str) -> list[str]:
-    """Return what a gang's owner may be called, by the gang's own name: without the kind before it."""
+    """Return the possible owner names for a gang name, by stripping its kind prefix."""
     rest = name.partition("-")[2]
-    return [rest, rest.removeprefix("podgroup-")]  # a prefix is one word, or a project's name and this one
+    return [rest, rest.removeprefix("podgroup-")]  # a prefix is "<kind>-" or "<project>-podgroup-"
 
 
 def _subjects(item: JsonObject) -> list[str]:
-    """Return the names of those whose Events are about a gang."""
+    """Return the names of the objects that carry a gang's Events: its owner and its first pod."""
     return [name for name in (_owner(item), *(member["name"] for member in _planned(item)[:1])) if name]
 
 
 async def _events(api: client.Client, namespace: str, subjects: list[str]) -> list[scheduler_client.Answer]:
-    """Return what Muster's Events say of some objects, oldest first, each sentence once."""
+    """Return Muster's latest Events about the named objects as history entries, oldest first and deduplicated."""
     items, _ = await api.list(paths.of("events.k8s.io/v1", "events", namespace))
     lines: dict[str, scheduler_client.Answer] = {}
     for event in items:

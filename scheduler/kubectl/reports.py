@@ -17,10 +17,10 @@ from scheduler.installation import observer_findings, programs
 from scheduler.kubectl import tables
 
 FILES = ("trace.csv", "fleet.json", "state.json")
-"""Of a record. Its module is not imported here: it needs the extra `sim`, and saving a record does not."""
+"""The files of an observer record. They are repeated here because the record module needs the `sim` extra."""
 
 QUIET_S = 2.0
-"""Between two lines of progress."""
+"""The minimum interval between progress lines."""
 
 WIDTH = 110
 
@@ -28,12 +28,7 @@ Files = Mapping[str, bytes]
 
 
 async def fetch(where: scheduler_client.Location, namespace: str) -> Files:
-    """Return the files of the observer's record.
-
-    Raises
-    ------
-    Unreachable
-    """
+    """Download the observer's record and return its files by name. Raises `Unreachable` on failure."""
     try:
         if where.server:
             async with scheduler_client.scheduler(where) as observer:
@@ -85,13 +80,13 @@ def load(folder: Path) -> Files:
 
 
 def check_unused(folder: Path) -> None:
-    """Refuse to overwrite a record: it may be the only copy of an earlier time."""
+    """Raise a usage error if `folder` already contains a record, which may be the only copy."""
     if taken := [name for name in FILES if (folder / name).exists()]:
         raise click.UsageError(f"--save {folder}: {taken[0]} exists there; name a new folder")
 
 
 def save(files: Files, folder: Path) -> None:
-    """Write a record into a folder that only this user can read, if it is new."""
+    """Write a record's files to `folder`, creating it with mode 0700 if needed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name in FILES:
         (folder / name).write_bytes(files[name])
@@ -99,15 +94,12 @@ def save(files: Files, folder: Path) -> None:
 
 
 def compare(files: Files, folder: Path | None) -> scheduler_client.Answer:
-    """Return the report.
+    """Replay an observer record in the simulator, and return the comparison of recorded and simulated scheduling.
 
-    Raises
-    ------
-    BadInput
-        The record is damaged, or the simulator's packages are not installed.
+    Raises `BadInput` if the record is corrupt or the simulator's dependencies are missing.
     """
     try:
-        # By name, as a program is: the simulator is built on this package, and is an extra that the other commands lack.
+        # Imported dynamically, because the simulator depends on this package and is an optional extra.
         simulator = importlib.import_module("simulator.observed.reports")
     except ModuleNotFoundError as error:
         package = (error.name or "").partition(".")[0]
@@ -132,7 +124,7 @@ def _progress() -> Callable[[int, int], None]:
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
-    """Write the verdict, the figures and the assumptions."""
+    """Print the replay report: its summary, the recorded and simulated figures, and the assumptions."""
     for line in textwrap.wrap(answer["summary"], WIDTH):
         paper.line(line, "bold")
     paper.line()

@@ -1,7 +1,7 @@
-"""A support bundle: what the makers of Muster need to see of an installation, and nothing that opens anything.
+"""Write a support bundle: diagnostic data about an installation, with credentials redacted.
 
-Secrets and ConfigMaps are never read. Of other objects those fields go that people have put secrets into before: values of
-variables, annotations with whole manifests, certificates. What looks like a token or a key is taken out of every text.
+Secrets and ConfigMaps are never read. Fields that often hold secrets are removed from other objects: environment
+values, last-applied annotations and certificates. Anything resembling a token or key is redacted from all text.
 """
 
 import datetime
@@ -41,12 +41,12 @@ OBJECTS = {
     "devicetaintrules": (paths.RESOURCE, "devicetaintrules", False),
     "webhooks": (*connections.WEBHOOKS, False),
 }
-"""File name, with API version, plural, and whether only those of Muster's namespace are taken."""
+"""Maps each file name to (API version, plural resource, whether to list only Muster's namespace)."""
 
 ANSWERS = ("/explain/top?limit=5000", "/explain/topology", "/explain/gangs?limit=5000")
 
 KEPT_VARIABLES = re.compile(r"MUSTER_(?!.*(TOKEN|PASSWORD|SECRET_KEY|CREDENTIAL))")
-"""Muster's settings are none; they name files of secrets at most."""
+"""Environment variables that are not redacted: Muster's settings contain at most the paths of secret files."""
 
 NAMED = (
     rb"(?i:(?:password|passwd|passphrase|pwd|token|secret|credentials?|signature|(?<=[?&])sig"
@@ -54,25 +54,25 @@ NAMED = (
     rb"|(?:access|account|api|client|encryption|licen[cs]e|master|private|shared|signing)[_-]?key)"
     rb"(?:[._-]?(?:access|base|data|hash|key|value))*)"
 )
-"""What the names of secrets end with."""
+"""Matches the endings of names that indicate a secret value."""
 
 QUOTE = rb"(?:\\*[\"'])?"
-"""JSON within a text has backslashes before its quotes."""
+"""Matches an optional quote, which is backslash-escaped in JSON embedded in a string."""
 
 SECRETS = re.compile(
     rb"-----BEGIN [A-Z ]+-----.*?-----END [A-Z ]+-----"
     rb"|eyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*"  # JSON web tokens
-    rb"|\beyJ[\w+/-]{16,}=*"  # JSON in base64, as the passwords of registries
-    # Those of Hugging Face, GitHub, GitLab, NVIDIA, OpenAI, Slack, Google, Vault, npm and PyPI. Names of objects have no
-    # capitals.
+    rb"|\beyJ[\w+/-]{16,}=*"  # base64-encoded JSON, such as registry passwords
+    # Tokens of Hugging Face, GitHub, GitLab, NVIDIA, OpenAI, Slack, Google, Vault, npm and PyPI. Requiring a capital
+    # letter spares Kubernetes object names.
     rb"|(?<![\w-])(?:hf_|gh[a-z]_|github_pat_|glpat-|nvapi-|sk-|xox[a-z]-|AIza|hv[bs]\.|npm_|pypi-)"
     rb"(?=[\w-]*[A-Z])[\w-]{16,}"
     rb"|\bA[KS]IA[A-Z0-9]{16}\b"
     rb"|(?:(?<=://hooks\.slack\.com/)|(?<=/api/webhooks/)|(?<=/webhookb2/))[\w/@-]+"
     rb"|(?i:(?<=bearer )|(?<=basic ))[\w.~+/=-]{8,}"
-    rb"|(?<=://)[^/\s\"']{1,400}(?=@)"  # user and password of an address; a token may stand alone
+    rb"|(?<=://)[^/\s\"']{1,400}(?=@)"  # a URL's user and password, or token
     rb"|(?P<header>(?i:authorization|cookie)(?:\\*[\"'])?\s*[=:]\s*(?:\\*[\"'])?)[^\s\"'\\{}\[\]][^\n\"'\\]*"
-    # A variable has its value in a field of its own.
+    # An environment variable has its secret in a separate `value` field.
     rb"|(?P<key>" + NAMED + QUOTE + rb"(?:,?\s*" + QUOTE + rb"value" + QUOTE + rb")?\s*[=:]\s*"
     rb"|--[\w-]{0,40}" + NAMED + rb"(?:[\"'],\s*|\s+)(?![\"']?-))"
     rb"(?:(?P<quote>\\*[\"'])(?:(?!(?P=quote))(?:\\[^\n]|[^\n\\]))+"
@@ -82,7 +82,7 @@ SECRETS = re.compile(
 
 
 async def write(path: Path, examined: health_checks.Examined, findings: Iterable[Finding]) -> list[str]:
-    """Write a bundle; return what it lacks, because this user may not read it or the scheduler does not answer."""
+    """Write a support bundle as .tar.gz, and return the items that could not be collected, each with its error."""
     missing: list[str] = []
     with tarfile.open(path, "w:gz") as archive:
         _add(archive, "findings.json", [asdict(finding) for finding in findings])
@@ -113,7 +113,7 @@ async def _contents(examined: health_checks.Examined, missing: list[str]) -> Asy
 
 
 async def _logs(api: client.Client, pod: Mapping[str, Any], missing: list[str]) -> AsyncIterator[tuple[str, bytes]]:
-    """Yield the newest lines of each container, and those of the one that ended before it."""
+    """Yield (file name, log tail) for each container of a Muster pod, plus the previous log after a restart."""
     metadata = pod["metadata"]
     if metadata.get("labels", {}).get("app.kubernetes.io/name") not in health_checks.PARTS:
         return
@@ -154,7 +154,7 @@ def _variable(variable: Any) -> Any:
 
 
 def without_secrets(data: bytes) -> bytes:
-    """Return a text in which nothing looks like a token, a key or a password."""
+    """Replace everything that looks like a token, key or password with `REMOVED`."""
 
     def removed(match: re.Match[bytes]) -> bytes:
         return b"".join(match[part] or b"" for part in ("header", "key", "quote")) + REMOVED.encode()
@@ -163,7 +163,7 @@ def without_secrets(data: bytes) -> bytes:
 
 
 def _add(archive: tarfile.TarFile, name: str, content: Any) -> None:
-    """Add a file without what looks like a secret."""
+    """Add `content` to the archive with secrets redacted, encoded as JSON unless it is bytes."""
     data = content if isinstance(content, bytes) else orjson.dumps(content, option=orjson.OPT_INDENT_2)
     data = without_secrets(data)
     entry = tarfile.TarInfo(f"muster-support/{name}")

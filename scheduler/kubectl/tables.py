@@ -1,4 +1,4 @@
-"""Tables for people, in kubectl's manner: no frames, and plain whole lines where the output is no terminal."""
+"""Borderless tables in kubectl's style. Output that is not a terminal gets no colors or wrapping."""
 
 import io
 import sys
@@ -11,7 +11,7 @@ from rich.table import Table
 from rich.text import Text
 
 PLAIN = 1 << 16
-"""Columns if the output is no terminal: nothing is wrapped or cut."""
+"""The line width used when the output is not a terminal, so that nothing is wrapped or cut."""
 
 STYLES = {
     "Running": "green",
@@ -25,28 +25,21 @@ STYLES = {
 
 @dataclass(frozen=True, slots=True)
 class Paper:
-    """What is written on.
-
-    Attributes
-    ----------
-    rich : bool
-        A terminal, with colours and a width.
-    """
+    """Prints lines and tables to a stream. `rich` enables colors and wrapping for a terminal."""
 
     out: TextIO
     rich: bool
 
     @classmethod
     def standard(cls) -> "Paper":
-        """Return standard output; plain where it goes to a file or a pipe."""
+        """Return a `Paper` for standard output, with colors only if that is a terminal."""
         return cls(sys.stdout, sys.stdout.isatty())
 
     def line(self, text: str = "", style: str = "") -> None:
-        """Write a line."""
         self._print(Text(clean(text), style=style))
 
     def table(self, heads: Sequence[str], rows: Iterable[Sequence[object]], last_wraps: bool = True) -> None:
-        """Write a table; numbers are put to the right, the last column may be wrapped on a terminal."""
+        """Print a table with numeric columns right-aligned. With `last_wraps`, the last column wraps on a terminal."""
         cells = [[_cell(value) for value in row] for row in rows]
         table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0), show_edge=False, header_style="bold")
         for at, head in enumerate(heads):
@@ -67,7 +60,7 @@ class Paper:
 
 
 def clean(text: str) -> str:
-    """Return a text without characters that would steer a terminal."""
+    """Sanitize text for a terminal: newlines and tabs become spaces, and other unprintable characters become "?"."""
     return "".join(character if character.isprintable() else " " if character in "\n\t" else "?" for character in text)
 
 

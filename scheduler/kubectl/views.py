@@ -1,4 +1,4 @@
-"""Answers of the scheduler as people read them: what matters first, details in tables below."""
+"""Print the explain API's responses for a terminal: a summary first, then tables with details."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -11,11 +11,11 @@ from scheduler.model import reasons
 Answer = Mapping[str, Any]
 
 HELD = {"heldByPlugin": "held by the device plugin", "heldByDriver": "held by another driver"}
-"""Counts of healthy GPUs that other programs give out; an older scheduler has no such fields."""
+"""Labels for the counts of healthy GPUs that other programs manage. Older schedulers omit these fields."""
 
 
 def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
-    """Write a list of gangs."""
+    """Print a table of gangs, with a namespace column if `everywhere` is true."""
     lines = answer["gangs"]
     if not lines:
         paper.line("No gangs found.")
@@ -30,7 +30,7 @@ def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
 
 
 def gang(paper: tables.Paper, answer: Answer) -> None:
-    """Write one gang in full."""
+    """Print a gang's explanation: its state, pods, scores, rejected domains and history."""
     gang = answer["gang"]
     paper.line(f"{gang['kind']} {gang['namespace']}/{gang['owner'] or gang['name']}", "bold")
     _facts(
@@ -63,7 +63,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
 
 
 def pod(paper: tables.Paper, answer: Answer) -> None:
-    """Write one pod."""
+    """Print a pod's explanation: its state, its gang, and which nodes the extender allows."""
     paper.line(f"pod {answer['namespace']}/{answer['name']}", "bold")
     gang, member = answer["gang"], answer["member"]
     _facts(
@@ -91,7 +91,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
 
 
 def topology(paper: tables.Paper, answer: Answer) -> None:
-    """Write the tree of domains."""
+    """Print the topology tree as an indented table with node and GPU counts."""
     depth: dict[str, int] = {}
     held = _held(answer["domains"])
     rows = []
@@ -120,7 +120,7 @@ def topology(paper: tables.Paper, answer: Answer) -> None:
 
 
 def calendar(paper: tables.Paper, answer: Answer) -> None:
-    """Write the reservations."""
+    """Print the advance reservations as a table."""
     rows = [
         [
             *(each[key] for key in ("name", "phase", "start", "end")),
@@ -140,7 +140,7 @@ def calendar(paper: tables.Paper, answer: Answer) -> None:
 
 
 def top(paper: tables.Paper, answer: Answer) -> None:
-    """Write the fleet at a glance."""
+    """Print the cluster's GPU usage, fragmentation, tenants and busiest nodes."""
     use = answer["devices"]
     names = ("gpus", "free", "whole", "shared", "partitioned", "failed", "closed", "others")
     heads = ["GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "UNSCHEDULABLE", "HELD BY OTHERS"]
@@ -171,7 +171,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
 
 
 def whatif(paper: tables.Paper, answer: Answer) -> None:
-    """Write what would become of a manifest."""
+    """Print whether and where each gang of a manifest would fit, or what blocks it."""
     for at, gang in enumerate(answer["gangs"]):
         if at:
             paper.line()
@@ -214,7 +214,7 @@ def capacity(paper: tables.Paper, answer: Answer) -> None:
 
 
 def _next_start(gang: Answer) -> str:
-    """Return when one more copy than now could start."""
+    """Describe when the first copy that does not fit now could start, or return "" if all copies fit."""
     if gang["starts"] == "now":
         return ""
     never = gang["starts"] == "never" and (gang["refusal"] or {"permanent": True})["permanent"]
@@ -222,15 +222,15 @@ def _next_start(gang: Answer) -> str:
 
 
 def _most(gang: Answer, wanted: int) -> str:
-    """Return how many copies may ever run at a time, "" where those are enough."""
+    """Describe the maximum number of concurrent copies if it is nonzero but below `wanted`, else return ""."""
     never = gang["starts"] == "never" and 0 < gang.get("atOnce", 0) < wanted
     return f"{gang['atOnce']}, even in an empty cluster" if never else ""
 
 
 def age(stamp: str, now: str = "") -> str:
-    """Return how long ago a time was, as kubectl writes it: two units at most.
+    """Format the age of a timestamp like kubectl, with at most two units, or "" if it is invalid.
 
-    `now` is when the scheduler answered: the clock of this machine may be wrong.
+    Pass the time of the scheduler's response as `now`, because the local clock may be wrong.
     """
     try:
         then_s = timestamps.seconds(stamp)
@@ -262,7 +262,7 @@ def _gang_row(gang: Answer, now: str) -> list[object]:
 
 
 def _starts(gang: Answer) -> str:
-    """Return when a gang is expected to start; an older scheduler does not say."""
+    """Return the text of a gang's start time forecast, or "". Older schedulers omit it."""
     return str((gang.get("starts") or {}).get("text", ""))
 
 
@@ -279,7 +279,7 @@ def _bandwidth(gang: Answer) -> str:
 
 
 def _facts(paper: tables.Paper, facts: Mapping[str, str]) -> None:
-    """Write named facts; those without a value are left out."""
+    """Print aligned "name: value" lines, skipping empty values."""
     width = max(map(len, facts))
     for name, value in facts.items():
         if value:
@@ -293,7 +293,7 @@ def _role(role: Answer) -> str:
 
 def _refusal(paper: tables.Paper, refusal: Answer | None) -> None:
     if refusal is None or not (refusal["nearest"] and refusal["level"]):
-        return  # neither the fleet nor a tenant is a domain that comes near
+        return  # a cluster-wide or quota rejection has no closest domain
     lacks = reasons.amount(refusal["missing"], refusal["resource"])
     paper.line(f"  The closest fit is {refusal['nearest']}, which lacks {lacks}.")
 
@@ -311,7 +311,7 @@ def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
 
 
 def _kept(paper: tables.Paper, nodes: Sequence[Answer]) -> None:
-    """Write which nodes are kept for a gang; a scheduler of release 0.1.0 names none."""
+    """Print the nodes reserved for a gang, if any. A 0.1.0 scheduler reports none."""
     if nodes:
         paper.line()
         paper.line("Reserved nodes (gangs that finish in time can still run there):", "bold")
@@ -337,7 +337,7 @@ def _members(paper: tables.Paper, members: Sequence[Answer]) -> None:
 
 
 def _compared(paper: tables.Paper, compared: Sequence[Answer]) -> None:
-    """Write the score of the chosen domain and of those that came next."""
+    """Print the score terms of the chosen domain and the runners-up."""
     if not any(candidate["terms"] for candidate in compared):
         return
     paper.line()
@@ -363,7 +363,7 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
 
 
 def _held(counts: Sequence[Answer]) -> dict[str, str]:
-    """Return the columns of GPUs that other programs hold, only where there are any: field and heading."""
+    """Return {field: column heading} for the kinds of externally held GPUs that have a nonzero count."""
     return {name: words.upper() for name, words in HELD.items() if any(each.get(name) for each in counts)}
 
 

@@ -1,1 +1,1 @@
-"""``kubectl muster assess``: what a cluster without Muster loses now, from a kubeconfig that can read or from a dump."""
+"""`kubectl muster assess`: measure the GPU capacity wasted in a cluster without Muster, live or from a dump."""

@@ -13,7 +13,7 @@ from scheduler.service.offline import listings
 
 @dataclass(frozen=True, slots=True)
 class _Probe:
-    """In which `version` a resource is served, "" for none, and why it can't be listed."""
+    """The result of a trial list: the served `version` ("" if not served), and the error if the list failed."""
 
     resource: listings.Resource
     version: str = ""
@@ -21,12 +21,9 @@ class _Probe:
 
 
 async def read(where: scheduler_client.Location, into: inputs.Input) -> None:
-    """List all that the server has and the user may list.
+    """List every relevant resource that is served and that the user may list, and add the objects to `into`.
 
-    Raises
-    ------
-    BadInput
-        The user may not list nodes, pods or Jobs.
+    Raises `BadInput` if the user may not list nodes, pods or Jobs.
     """
     async with scheduler_client.api_server(where) as api:
         into.source, into.listed_at = api.server, timestamps.timestamp()
@@ -47,7 +44,7 @@ async def read(where: scheduler_client.Location, into: inputs.Input) -> None:
 
 
 async def _probe(api: client.Client, resource: listings.Resource, served: set[str]) -> _Probe:
-    """Ask for one object, so that all missing permissions are known before the long lists begin."""
+    """List one object of a resource, to find its served version and any missing permission before the full lists."""
     for version in (version for version in resource.versions if version in served):
         path = resource.path(version)
         try:
@@ -55,7 +52,7 @@ async def _probe(api: client.Client, resource: listings.Resource, served: set[st
         except errors.NotFound:
             continue
         except errors.ApiError as error:
-            # The server authorizes before it looks for the resource: it also forbids those that it does not have.
+            # Authorization comes before routing, so the server also returns 403 for resources that do not exist.
             if error.status == 403 and not await _has(api, path):
                 continue
             return _Probe(resource, version, error)
@@ -72,7 +69,7 @@ async def _has(api: client.Client, path: str) -> bool:
 
 
 def _skipped(failed: list[_Probe], into: inputs.Input) -> set[str]:
-    """Return the stores that stay empty, and note what is unknown for that reason."""
+    """Return the stores to skip because their probes failed, and add notes on the effect. Raise for required stores."""
     required = [probe for probe in failed if probe.resource.store in permissions.REQUIRED]
     for error in (probe.error for probe in required if probe.error and probe.error.status != 403):
         raise error
@@ -95,5 +92,5 @@ def _skipped(failed: list[_Probe], into: inputs.Input) -> set[str]:
 async def _list(api: client.Client, probe: _Probe, into: inputs.Input) -> None:
     async for body in api.pages(probe.resource.path(probe.version)):
         page = orjson.loads(body)
-        head = {"apiVersion": probe.version, "kind": page["kind"].removesuffix("List")}  # a list says them once
+        head = {"apiVersion": probe.version, "kind": page["kind"].removesuffix("List")}  # list items omit both
         into.add(probe.resource, probe.version, [head | item for item in page.get("items") or ()])

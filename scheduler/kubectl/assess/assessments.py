@@ -16,7 +16,7 @@ from scheduler.workloads import operators
 
 
 def of(cluster: clusters.Cluster, read: inputs.Input) -> report_types.Assessment:
-    """Assess a cluster."""
+    """Classify every GPU of a cluster by how it is used or wasted, and simulate which pending jobs Muster would start."""
     partly = {job.key: _held(cluster, job) for job in cluster.jobs if starts.is_partly_started(job)}
     spread = [(each, _held(cluster, each.job)) for each in racks.find(cluster)]
     asked = starts.submissions(cluster.jobs, restart=True)
@@ -72,7 +72,7 @@ def _held(cluster: clusters.Cluster, job: jobs.Job) -> int:
 
 
 def _taken(cluster: clusters.Cluster, holders: Iterable[str]) -> int:
-    """Return what the machine has given to some holders: it gives no GPU to two of them."""
+    """Sum the milli-GPUs that the decision machine has allocated to `holders`. No GPU is counted twice."""
     return sum(grant.gpu_milli for grant in filter(None, map(cluster.usage.machine.foreign.taken, holders)))
 
 
@@ -82,7 +82,7 @@ def _unavailable(cluster: clusters.Cluster) -> int:
 
 
 def _name(job: jobs.Job) -> tuple[str, str, str]:
-    """Return namespace, kind and name of the object that users know a job by, and after the name its replica or stage."""
+    """Return the namespace, kind and name of a job's user-facing object. The name includes a replica or stage suffix."""
     identity, owner = job.seen.identity, job.seen.owner
     kind, name = (owner.kind, owner.name)
     if kind in ("", "Pod"):
@@ -110,7 +110,7 @@ def _pending(asked: starts.Submission, answer: placements.Placement | reasons.Re
 
 
 def _verdict(job: jobs.Job, answer: placements.Placement | reasons.Rejection | None) -> dict[str, Any]:
-    """Return the fields of a pending job that say what Muster would do."""
+    """Return the `report_types.Pending` fields that describe whether Muster would start the job, and why."""
     if isinstance(answer, placements.Placement):
         some = f"{len(answer.grants)} of its pods " * (len(answer.grants) < answer.gang.size)
         return {

@@ -15,7 +15,7 @@ from scheduler.service.offline import listings
 from scheduler.workloads import operators
 
 Fields = Mapping[str, "Fields | None"]
-"""What stays of a mapping, or of each mapping in a list. A field with None is cut down by `_without_text`."""
+"""A nested allowlist of fields. A field mapped to None is filtered by `_without_text` instead."""
 
 
 def _fields(plain: str, **nested: Fields) -> Fields:
@@ -70,7 +70,7 @@ BY_STORE: Mapping[str, Fields] = {
     "storageclasses": _fields("provisioner volumeBindingMode allowedTopologies"),
     "statefulsets": {"spec": _fields("replicas ordinals")},
 }
-"""For kinds of which most is not read. The others lose only what is in `FREE_TEXT`."""
+"""Allowlists for kinds of which few fields are read. Other kinds only lose the fields in `FREE_TEXT`."""
 
 FREE_TEXT = frozenset(("message", "description", "config", "parameters", "data", "networkData", "env", "envFrom"))
 
@@ -78,18 +78,18 @@ SETTING = re.compile(
     "action|key|kind|mode|name|operator|phase|reason|state|status|type|managedBy"
     "|.*(Name|Mode|Policy|Order|Indexes|State|Status|Jobs|Surge|Unavailable)"
 )
-"""The fields of a job whose text stays. Its other texts are for its program, such as the entry point of a RayJob."""
+"""Matches the string fields of a job that are retained. Others, such as a RayJob's entry point, are dropped."""
 
 DOMAINS = (
     *("muster.dev", "k8s.io", "x-k8s.io", "volcano.sh", "kai.scheduler", "koordinator.sh", "yunikorn.apache.org"),
     *("armadaproject.io", "karpenter.sh", "batch.kubernetes.io", "cluster-autoscaler.kubernetes.io"),
     *("storageclass.kubernetes.io", "volume.kubernetes.io", "volume.beta.kubernetes.io"),
 )
-"""Of the annotations that are read, beside the API groups of the operators."""
+"""The domains of retained annotations, in addition to the operators' API groups."""
 
 
 def trimmed(resource: listings.Resource, item: JsonObject) -> JsonObject:
-    """Return what is read of an object."""
+    """Return a copy of an object with only the fields that an assessment needs, without sensitive content."""
     rest = {key: value for key, value in item.items() if key not in ("apiVersion", "kind", "metadata")}
     is_job = any(resource.store == each.watches[0].store for each in operators.registry().workloads.values())
     body = _only(rest, BY_STORE[resource.store]) if resource.store in BY_STORE else _without_text(rest, is_job)
@@ -107,7 +107,7 @@ def _only(value: Any, fields: Fields | None) -> Any:
 
 
 def _without_text(value: Any, is_job: bool = False) -> Any:
-    """Return a value without `FREE_TEXT`, and with the pod templates in it cut down as pods are."""
+    """Recursively drop the `FREE_TEXT` fields, and trim pod specs and metadata. `is_job` also drops most strings."""
     if isinstance(value, list):
         return [_without_text(each, is_job) for each in value]
     if not isinstance(value, dict):

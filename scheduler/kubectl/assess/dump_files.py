@@ -16,7 +16,7 @@ from scheduler.kubectl.assess import dump_parsers, inputs, permissions
 from scheduler.model import reasons
 
 SUFFIXES = (".json", ".jsonl", ".yaml", ".yml")
-"""Of the files that are read in a folder, also with ``.gz`` after them."""
+"""The extensions of the files read from a directory, optionally followed by `.gz`."""
 
 COMMAND = "kubectl get nodes,pods,jobs -A -o json"
 COMPLETE = "make the dump with the command in docs/reference/assess.md, or with kubectl muster assess --write-dump FILE"
@@ -46,7 +46,11 @@ def read(paths: Sequence[Path], into: inputs.Input) -> None:
 
 
 def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
-    """Add an object of a kind that is read. If its version is not, return what it is, and what is unknown without it."""
+    """Validate a dumped object, and add it to `into` if its kind is relevant.
+
+    For an unsupported API version, return a description of the resource and of the resulting gap. Otherwise return
+    None.
+    """
     if not (isinstance(item, dict) and all(isinstance(item.get(key), str) for key in ("apiVersion", "kind"))):
         raise bad_input.BadInput("has a value without apiVersion and kind", file=file, remedy=f"save {COMMAND}")
     version, kind = item["apiVersion"], item["kind"]
@@ -68,7 +72,7 @@ def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
 
 
 def _check(into: inputs.Input) -> None:
-    """Refuse a dump of which the figures would be wrong, and note signs that it is incomplete."""
+    """Reject a dump that lacks Nodes or needed ResourceClaims, and add a note if its pods look incomplete."""
     store = into.listing.known.store
     if not into.listing.has("nodes"):
         raise bad_input.BadInput("has no Nodes", file=into.source, remedy=f"save at least {COMMAND}")

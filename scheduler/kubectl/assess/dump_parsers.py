@@ -22,10 +22,10 @@ _JSON = re.compile(r'\s*(\{\s*["}]|\[)')
 
 
 class _Parser(Protocol):
-    """A position in a text of several documents."""
+    """A streaming parser for a text with several JSON or YAML documents."""
 
     def documents(self) -> Iterator[None]:
-        """Stop before each document."""
+        """Yield once at the start of each document, which the caller must then consume."""
 
     def is_at(self, bracket: str) -> bool:
         """Return whether the next value is a mapping (``{``) or a sequence (``[``)."""
@@ -41,12 +41,7 @@ class _Parser(Protocol):
 
 
 def objects(text: TextIO, file: str) -> Iterator[Any]:
-    """Yield the documents of a text, and in the place of a list its items.
-
-    Raises
-    ------
-    BadInput
-    """
+    """Stream the objects of a JSON or YAML text, flattening lists into their items. Raises `BadInput`."""
     start = text.read(CHUNK)
     parser: _Parser = _Json(start, text, file) if _JSON.match(start) else _Yaml(_Resumed(start, text))
     try:
@@ -65,7 +60,7 @@ def objects(text: TextIO, file: str) -> Iterator[Any]:
 
 
 def _of_mapping(parser: _Parser) -> Iterator[Any]:
-    """Yield an object, or the items of a list. The API server names their kind only once, before or after them."""
+    """Yield the next mapping or, for a Kubernetes List, its items, filling in their kind from the list's if needed."""
     head: dict[Any, Any] = {}
     untyped = []
     for key in parser.keys():  # noqa: SIM118
@@ -88,7 +83,7 @@ def _typed(item: dict[str, Any], head: dict[str, Any]) -> dict[str, Any]:
 
 
 class _Json:
-    """The decoder of the standard library reads each value; only the brackets around a list's items are read here."""
+    """A streaming JSON parser. It handles the outer brackets itself, and delegates each value to a decoder."""
 
     def __init__(self, start: str, rest: TextIO, file: str) -> None:
         self._text, self._at, self._rest, self._file = start, 0, rest, file
@@ -114,9 +109,10 @@ class _Json:
         return (self._element() for _ in self._entries("]"))
 
     def _element(self) -> Any:
-        """Read an element. An indented object ends at the next brace with its indentation, so orjson can decode it.
+        """Decode the next array element, with a fast path for pretty-printed objects.
 
-        That takes a third of the time. If the guess is wrong, the text is no whole JSON value, and orjson refuses it.
+        Such an object ends at the next brace with the same indentation, and orjson decodes that slice three times
+        faster. If the guess is wrong, orjson rejects the slice and the standard decoder is used.
         """
         if len(self._text) - self._at < CHUNK // 8:
             self._read_on()
@@ -164,7 +160,7 @@ class _Json:
                 return self._text[self._at : self._at + 1]
 
     def _read_on(self) -> bool:
-        """Read at least as much again as is left, so that a large value is decoded only a few times."""
+        """Read more input, and return whether there was any. The buffer at least doubles, which limits re-decoding."""
         if more := self._rest.read(max(CHUNK, len(self._text) - self._at)):
             self._lines_before += self._text.count("\n", 0, self._at)
             self._text, self._at = self._text[self._at :] + more, 0
@@ -178,7 +174,7 @@ class _Json:
 
 
 class _Resumed:
-    """A text of which the start was read already."""
+    """A text stream that returns an already consumed prefix first, and then the rest."""
 
     def __init__(self, start: str, rest: TextIO) -> None:
         self._start, self._rest = start, rest
@@ -189,7 +185,7 @@ class _Resumed:
 
 
 class _Yaml(yaml.composer.Composer, yaml.constructor.SafeConstructor, yaml.resolver.Resolver):
-    """PyYAML's composer over the events of its fastest parser: the loader in C can only compose whole documents."""
+    """A streaming YAML parser. It runs PyYAML's composer on C parser events, as the C loader reads only whole documents."""
 
     def __init__(self, text: _Resumed) -> None:
         yaml.composer.Composer.__init__(self)

@@ -1,4 +1,4 @@
-"""Says what an assessment could not count."""
+"""Notes about the nodes, devices and jobs that an assessment could not count."""
 
 import re
 from collections import Counter
@@ -18,11 +18,11 @@ RACK_LIKE = re.compile(r"(^|[-./_])(rack|block|leaf|switch)", re.I)
 GPU_LIKE = re.compile(r"(nvidia|amd)[.]com/|.*gpu", re.I)
 
 REPLICATING = ("", "ReplicaSet", "DaemonSet")
-"""Kinds of owners whose pods are known to work alone."""
+"""Owner kinds whose pods run independently of each other."""
 
 
 def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
-    """Yield a sentence for each gap."""
+    """Yield a note for each kind of node, device or job that the assessment could not count."""
     yield from _of_nodes(cluster)
     yield from _of_levels(cluster)
     yield from _of_podless_groups(cluster)
@@ -35,7 +35,7 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
         )
     remedy = "" if read.listed_at else f" To add them, {dump_files.COMPLETE}."
     yield from (f"{text}{remedy}" for text in _of_owners(cluster))
-    if not read.listed_at:  # else a permission was named, or the cluster has no such objects
+    if not read.listed_at:  # in a live cluster, a missing kind is unused or was reported as a missing permission
         yield from (f"{text}{remedy}" for text in _of_missing_kinds(cluster))
 
 
@@ -84,7 +84,7 @@ def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
 
 
 def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
-    """Yield the jobs whose pods are created only once another scheduler has admitted their PodGroup, as Volcano does."""
+    """Yield a note about PodGroups that have no pods until another scheduler, such as Volcano, admits them."""
     known, kinds = cluster.known, set(operators.registry().groups_by_key.values())
     groups = (kind(*key, item) for kind in kinds for key, item in known.store[kind.watch.store].items())
     waiting = (
@@ -98,7 +98,7 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
 
 
 def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
-    """Yield the owners of several GPU pods that are no gang, as a TFJob is, or an MPIJob that a dump lacks."""
+    """Yield a note about owners whose GPU pods are not recognized as a gang, such as a TFJob or an undumped MPIJob."""
     known = cluster.known
     owned = (pod for pod in known.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
     alone = (pod for pod in owned if (gang := known.gang_of(pod)) and gang.kind == identities.STANDALONE)
@@ -123,7 +123,7 @@ def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
 
 
 def _of_missing_kinds(cluster: clusters.Cluster) -> Iterator[str]:
-    """Yield the kinds that GPU pods refer to, and of which a dump has no object."""
+    """Yield a note for each kind that GPU pods refer to but that is missing from the dump."""
     known, served = cluster.known, cluster.known.store.served
     living = [pod for pod in known.store["pods"].values() if jobs.asks_for_devices(pod) and not pod.gone]
     if "slices" not in served and any(pod.claims for pod in living):

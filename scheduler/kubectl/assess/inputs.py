@@ -1,4 +1,4 @@
-"""Where objects go as they are read: into the listing, and into the dump that the user has asked for."""
+"""Collect the objects of an assessment into the listing and, optionally, into a dump file."""
 
 import contextlib
 import gzip
@@ -21,16 +21,16 @@ REDRAW_S = 0.1
 
 
 class Input:
-    """A context in which one cluster is read. The dump gets its name only if the block succeeds.
+    """A context manager that collects a cluster's objects. The dump file is created only if the block succeeds.
 
     Attributes
     ----------
     source : str
-        The API server or the files, for people.
+        The API server or file names, for display.
     listed_at : str
-        When the API server was asked; "" for a dump.
+        The time of the API listing, or "" when reading a dump.
     notes : list of str
-        What could not be read, and what is unknown for that reason.
+        Notes on unreadable data and its effect on the figures.
     """
 
     def __init__(self, listing: listings.Listing, dump: Path | None = None) -> None:
@@ -64,7 +64,7 @@ class Input:
             _partial(self._dump).unlink()
 
     def add(self, resource: listings.Resource, version: str, items: Sequence[JsonDict]) -> None:
-        """Add objects that have their ``apiVersion`` and ``kind``."""
+        """Add objects to the listing, and trimmed copies to the dump. They must include `apiVersion` and `kind`."""
         self.listing.add(resource, version, items)
         if self._file is not None:
             for item in items:

@@ -28,7 +28,7 @@ td:not(:last-child) { white-space: nowrap } td:last-child, th:last-child { width
 
 
 def html_of(found: report_types.Assessment, limit: int) -> str:
-    """Return the page, with at most so many rows in each table."""
+    """Render an assessment as a self-contained HTML page, with at most `limit` rows per table."""
     head = (
         '<meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">'
         f'<meta http-equiv="Content-Security-Policy" content="{POLICY}">'

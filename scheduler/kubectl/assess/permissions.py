@@ -31,14 +31,14 @@ UNKNOWN = {
 
 
 def unknown_without(resource: listings.Resource) -> str:
-    """Say what an assessment can't know without a resource."""
+    """Describe how the assessment is affected if a resource cannot be listed."""
     of_operator = resource.store in operators.registry().stores
     otherwise = "the jobs that these describe may be missing from the figures" if of_operator else "these are ignored"
     return next((text for stores, text in UNKNOWN.items() if resource.store in stores), otherwise)
 
 
 def missing(denied: Sequence[listings.Resource]) -> str:
-    """Name the verb, the resources and the groups of some missing permissions."""
+    """Format the message that the user may not list these resources, grouped by API group."""
     groups = _by_group(denied).items()
     each = (f'{", ".join(plurals)} in API group "{group}"' for group, plurals in groups)
     return f"no permission to list {' and '.join(each)} at the cluster scope"
@@ -48,7 +48,7 @@ REMEDY = f"ask an administrator to bind the ClusterRole {ROLE} to you; kubectl m
 
 
 def cluster_role() -> str:
-    """Return the manifest of a ClusterRole that may list what is read, and nothing else."""
+    """Return the YAML of a ClusterRole that grants only `list` on the resources an assessment reads."""
     lines = [
         "# All that `kubectl muster assess` needs; `kubectl muster assess --print-role` prints this file. Bind it with",
         f"#   kubectl create clusterrolebinding {ROLE} --clusterrole={ROLE} --user=NAME",

@@ -23,7 +23,10 @@ class SpreadJob:
 
 
 def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
-    """Yield the jobs, the largest first. Each one that fits now is moved, so that no free GPU is promised twice."""
+    """Yield the running jobs that span racks but would fit in one empty rack, largest first.
+
+    A job that fits in one rack now is moved in a scratch snapshot, so that no free GPU is counted for two jobs.
+    """
     machine, tree = cluster.usage.machine, cluster.compiled.topology.tree
     snapshot, when_empty = machine.snapshot, dict[Hashable, bool]()
     empty = machine.search.on(node_capacity.empty_fleet(cluster.compiled.topology))
@@ -45,9 +48,9 @@ def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
 
 
 def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Gang]]:
-    """Yield the jobs that run whole in several racks, each with the gang that asks for one rack.
+    """Yield each fully started job that spans several racks, with a copy of its gang constrained to one rack.
 
-    Pods of which one is enough to start work on their own, as the replicas do for which Volcano makes a PodGroup.
+    Gangs with a minimum of 1 are skipped: their pods are independent, like replicas in an automatic Volcano PodGroup.
     """
     topology = cluster.compiled.topology
     tree = topology.tree
@@ -67,7 +70,7 @@ def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Ga
 
 
 def _rack_level(tree: trees.CompiledTree, rows: Sequence[int]) -> int | None:
-    """Return the level of some nodes that is called rack, or else their finest one whose domains join several nodes."""
+    """Return the index of these nodes' rack level, else of their finest level with multi-node domains, else None."""
     shared = [level for level in range(len(tree.levels) - 2, 0, -1) if tree.ancestor[level][rows].min() >= 0]
     named = (level for level in shared if tree.levels[level].endswith("rack"))
     joining = (level for level in shared if (tree.last_node - tree.first_node)[tree.ancestor[level][rows]].max() > 1)

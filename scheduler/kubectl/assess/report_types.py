@@ -14,17 +14,17 @@ Obstacle = Literal["NodeNotEligible", "TooFewOnNode", "OtherResources", "JobDoes
 
 
 def gpus(milli: int) -> Gpus:
-    """Return thousandths of a GPU as GPUs."""
+    """Convert milli-GPUs to GPUs, as an int if the result is whole."""
     whole, rest = divmod(milli, devices.WHOLE_GPU_MILLI)
     return milli / devices.WHOLE_GPU_MILLI if rest else whole
 
 
 class Value(msgspec.Struct, frozen=True, rename="camel"):
-    """Part of an assessment."""
+    """The base class of the assessment's JSON types."""
 
 
 class Account(Value, frozen=True):
-    """Every GPU of the cluster in exactly one of the fields after `total`."""
+    """The cluster's GPU counts by category. Each GPU is in exactly one category, so they sum to `total`."""
 
     total: Gpus
     partly_started: Gpus
@@ -38,7 +38,7 @@ class Account(Value, frozen=True):
 
 
 class JobName(Value, frozen=True):
-    """The object that describes a job."""
+    """The namespace, kind and name of a job's workload object."""
 
     namespace: str
     kind: str
@@ -73,14 +73,14 @@ class Stranded(Value, frozen=True):
 
 
 class Pending(JobName, frozen=True):
-    """A job that waits, and what Muster would do with it.
+    """A pending job, and what Muster would do with it.
 
     Attributes
     ----------
     waits_for : str
         The name of its scheduler, or "Kueue".
     starting_pods, starting_gpus
-        What Muster would start of it.
+        How many of its pods Muster would start, and on how many GPUs.
     reason : str
         The reason code of a job that does not fit, as in Muster's Events; else "".
     """
@@ -99,14 +99,9 @@ class Pending(JobName, frozen=True):
 
 
 class Assessment(Value, frozen=True):
-    """What a cluster loses at the time `at`; of a dump, that is the creation time of its newest pod.
+    """The report of a cluster's wasted GPU capacity at the time `at`. For a dump, `at` is its newest pod's creation.
 
-    Attributes
-    ----------
-    notes : list of str
-        What could not be read or counted.
-    definitions : dict
-        Of each figure, with its assumptions.
+    `notes` lists the data that could not be read or counted. `definitions` explains each figure and its assumptions.
     """
 
     source: str

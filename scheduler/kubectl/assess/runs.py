@@ -46,7 +46,7 @@ def assess(
 
 
 def write(assessment: report_types.Assessment, output: str | None, page: Path | None, limit: int) -> None:
-    """Print an assessment in a format, None for tables, and write its page to a file."""
+    """Print an assessment in the format `output` (None for tables), and also write it as HTML to `page` if given."""
     if page is not None:
         page.write_text(pages.html_of(assessment, max(limit, PAGE_ROWS)), encoding="utf-8")
     match output:
@@ -69,7 +69,7 @@ def _check_labels(listing: listings.Listing, level_labels: Sequence[str]) -> Non
 
 @contextlib.contextmanager
 def _without_logs() -> Iterator[None]:
-    """Silence the scheduler's code, which would log to standard output. What matters of that is in the notes."""
+    """Suppress the scheduler's logs, which would go to standard output. The report's notes cover the relevant ones."""
     before = structlog.get_config()
     logs.to_stderr("critical")
     try:
@@ -80,7 +80,7 @@ def _without_logs() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _without_collections() -> Iterator[None]:
-    """Pause the cycle collector: nearly all that is allocated stays, and it would walk over that again and again."""
+    """Disable the garbage collector in the block. Nearly all objects survive, so collections would only waste time."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:

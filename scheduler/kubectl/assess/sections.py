@@ -14,7 +14,7 @@ WIDTH = 120
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """One figure: its rows, most important first, and its definition."""
+    """One table of the report, with its title, its rows in order of relevance, and the figure's definition."""
 
     title: str
     heads: tuple[str, ...]
@@ -22,27 +22,27 @@ class Section:
     definition: str
 
     def omitted(self, limit: int) -> str:
-        """Say how many rows are beyond a limit; "" for none."""
+        """Return the footer that counts the rows beyond `limit`, or "" if there are none."""
         more = len(self.rows) - limit
         return f"... and {more:,} more; --limit shows more, and -o json all." if more > 0 else ""
 
 
 def headline(found: report_types.Assessment) -> str:
-    """Say what was read."""
+    """Return the report's headline: the source, the time, and the node, GPU and pod counts."""
     counts = ((found.nodes, "node"), (found.gpus.total, "GPU"), (found.pods, "pod"))
     sizes = ", ".join(f"{texts.number(count)} {word}{'s' * (count != 1)}" for count, word in counts)
     return f"{found.source}{f' at {found.at}' * bool(found.at)}: {sizes}"
 
 
 def account(found: report_types.Assessment) -> Iterator[tuple[str, report_types.Gpus, str]]:
-    """Yield field, GPUs and share of each part of the account."""
+    """Yield (category, GPU count, percentage of all GPUs) for each category of `report_types.Account`."""
     for name in texts.ACCOUNT if found.gpus.total else ():
         count = getattr(found.gpus, name)
         yield name, count, f"{100 * count / found.gpus.total:.1f}"
 
 
 def of(found: report_types.Assessment) -> Iterator[Section]:
-    """Yield the four figures."""
+    """Yield the report's tables: partly started jobs, jobs across racks, stranded GPUs and pending jobs."""
     defined = found.definitions
     yield Section(
         "Partly started jobs",
@@ -125,7 +125,7 @@ def _outcome(job: report_types.Pending) -> str:
 
 
 def _age(since: str, now: str) -> str:
-    """Write a duration in its largest unit, as kubectl does; "-" where a time is unknown."""
+    """Format the time between two timestamps like kubectl's AGE column, or "-" if either is invalid."""
     try:
         age_s = max(0, int(timestamps.seconds(now) - timestamps.seconds(since)))
     except (TypeError, ValueError):

@@ -13,7 +13,7 @@ from scheduler.workloads import operators
 
 @dataclass(frozen=True, slots=True)
 class Submission:
-    """What is asked for a job: all its pods, or only the pending ones. `gang` is None while it can't be planned."""
+    """The gang to submit for a job: all its pods if `whole`, else the pending ones. It is None if it cannot be planned."""
 
     job: jobs.Job
     gang: gangs.Gang | None
@@ -22,30 +22,33 @@ class Submission:
 
 @dataclass(slots=True)
 class Outcome:
-    """The machine after all submissions, and its answers by gang. A gang that waits has one only if it was explained."""
+    """The decision machine after all submissions, and each gang's placement or rejection.
+
+    A waiting gang has an entry only if explanations were requested.
+    """
 
     machine: decision_machine.Machine
     answers: dict[str, placements.Placement | reasons.Rejection] = field(default_factory=dict)
 
 
 def is_partly_started(job: jobs.Job) -> bool:
-    """Return whether a job has some pods on nodes, and fewer than it needs.
+    """Return whether a job has some pods bound, but fewer than it needs.
 
-    A group without templates that has no pending pod may have had its pods: those that finished can be deleted.
+    A group with neither templates nor pending pods does not count: its other pods may have finished and been deleted.
     """
     expects_more = bool(job.pending) or operators.of(job.seen.identity).has_templates
     return 0 < len(job.bound) < job.needed and expects_more and not (job.lacks_owner or job.in_waves)
 
 
 def submissions(every: Iterable[jobs.Job], restart: bool) -> list[Submission]:
-    """Return what the jobs wait for, in the order of Muster's queue; with `restart` partly started jobs start anew."""
+    """Return a submission for each waiting job, in Muster's queue order. `restart` resubmits partly started jobs whole."""
     waiting = (job for job in every if job.pending or not job.bound or is_partly_started(job))
     asked = (_submission(job, not job.bound or (restart and is_partly_started(job))) for job in waiting)
     return sorted(asked, key=lambda each: (each.job.in_kueue, -priority(each.job), each.job.created, each.job.key))
 
 
 def priority(job: jobs.Job) -> int:
-    """Return the priority of a job, also of one that can't be planned."""
+    """Return the priority of a job's gang or, if it has none, the lowest priority of its pending pods."""
     return job.seen.gang.priority if job.seen.gang else min((pod.priority for pod in job.pending), default=0)
 
 
@@ -59,15 +62,15 @@ def _submission(job: jobs.Job, whole: bool) -> Submission:
 
 
 def serve(cluster: clusters.Cluster, asked: Sequence[Submission], explain: bool) -> Outcome:
-    """Free what the submitted pods hold, and submit their gangs one by one.
+    """Simulate scheduling on a copy of the machine: free the submitted pods' resources, then submit each gang.
 
-    The jobs that Kueue holds come last, and after the others were explained: they take nothing from these.
+    Jobs that Kueue has not admitted go last, after the others were explained, so that they cannot affect them.
     """
     outcome = Outcome(cluster.usage.machine.copy())
     own = ((*each.job.pending, *(each.job.bound if each.whole else ())) for each in asked)
     if holders := [holder for members in own for holder in cluster.usage.holders(members)]:
         outcome.machine.handle(events.Vacated(holders[0], tuple(holders[1:])), 0.0)
-    # Capacity only shrinks from here on, so the first gang that waits stands for all later ones that ask for the same.
+    # Free capacity only shrinks from here on, so once a gang waits, all later gangs with an equal request wait too.
     first: dict[gangs.Gang, str] = {}
     for in_kueue in (False, True):
         waiting: dict[str, str] = {}
@@ -94,7 +97,7 @@ def _submit(gang: gangs.Gang, outcome: Outcome) -> None:
 
 
 def _refusals(machine: decision_machine.Machine, waiting: Mapping[str, str]) -> Iterator[tuple[str, reasons.Rejection]]:
-    """Yield why gangs wait; `waiting` has for each the gang that stands for it in the machine's queue."""
+    """Yield (gang name, rejection) for waiting gangs. `waiting` maps each to the equivalent gang that was queued."""
     diagnosed = {name: diagnoses.why(machine, name) for name in dict.fromkeys(waiting.values())}
     for name, first in waiting.items():
         if (refusal := diagnosed[first]) is not None:

@@ -12,7 +12,7 @@ from scheduler.placement.feasibility import device_capacity, node_capacity
 from scheduler.snapshot import snapshots
 
 OBSTACLES: tuple[report_types.Obstacle, ...] = get_args(report_types.Obstacle)
-"""In the order in which a pod meets them. A node counts under the last one that any waiting pod reaches."""
+"""Obstacles in the order in which they are checked. A node counts under the furthest one that any pod reaches."""
 
 
 def free_milli(snapshot: snapshots.Snapshot) -> NDArray[np.int64]:
@@ -23,9 +23,9 @@ def free_milli(snapshot: snapshots.Snapshot) -> NDArray[np.int64]:
 def by_obstacle(
     machine: decision_machine.Machine, free: NDArray[np.int64]
 ) -> Iterator[tuple[int, report_types.Stranded]]:
-    """Divide what stays free in a machine that has started all it can; yield nothing if no job waits there for GPUs.
+    """Group the GPUs that remain free by the reason why no queued gang can use them, as (milli-GPUs, details).
 
-    Each part comes with its thousandths of GPUs.
+    `machine` must already have started every gang that fits. Yields nothing if no queued gang needs GPUs.
     """
     snapshot, nodes = machine.snapshot, machine.snapshot.topology.nodes
     roles = (role for entry in machine.queue.waiting.values() for role in entry.gang.roles)

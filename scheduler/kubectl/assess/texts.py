@@ -37,7 +37,7 @@ ACCOUNT = {
     "idle": "free, and no job waits for them",
     "unavailable": "unused on cordoned or failed nodes, or tainted",
 }
-"""What each field of `report_types.Account` counts, the losses first."""
+"""The label of each `report_types.Account` field, with the wasted categories first."""
 
 LOSSES = ("partly_started", "across_racks", "across_busy_racks", "stranded")
 
@@ -55,11 +55,11 @@ VERDICTS: Mapping[report_types.Verdict, str] = {
     "NeverFits": "never fits",
     "Unknown": "can't be planned",
 }
-"""In the order of the table."""
+"""The label of each verdict, in table order."""
 
 
 def number(gpus: report_types.Gpus) -> str:
-    """Write a number of GPUs."""
+    """Format a GPU count with thousands separators and at most three decimals."""
     return f"{round(gpus, 3):,}"
 
 
@@ -68,7 +68,7 @@ def _gpus(count: report_types.Gpus) -> str:
 
 
 def summary(found: report_types.Assessment) -> Iterator[str]:
-    """Yield a sentence for each loss, or that there is none, and one about the pending jobs."""
+    """Yield the report's summary sentences: each kind of waste found, and how many pending jobs Muster would start."""
     if losses := list(_losses(found)):
         yield from losses
     elif not found.gpus.total:
