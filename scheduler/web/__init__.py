@@ -1,1 +1,1 @@
-"""The scheduler's HTTP face."""
+"""The scheduler's HTTP endpoints: webhooks, extender, explain API and console."""

@@ -1,13 +1,12 @@
-"""What the gating webhook does to a pod at its creation, pure: a gate until there is a plan, and the labels to find it by.
+"""The pod webhook's logic, without I/O: add a scheduling gate and gang labels to new pods.
 
-A pod is gated when it asks a device plugin for accelerators, when one of its claims is ours, or when that is not known yet:
-a claim template that was applied together with its pods has not reached our cache. The leader takes such a gate off as soon as
-all claims turn out to be foreign. The other way round would be worse: on servers without device taints, a pod that comes
-without a gate gets our devices from kube-scheduler. If the webhook does not answer at all, pods come without gate and labels;
-they wait for the taint, and are adopted. Pods without devices get only a gate, where their gang may have to wait for room.
+A pod is gated if it requests device plugin accelerators, or if a claim requests Muster's devices or is not cached yet,
+as when a template is applied together with its pods. The leader removes the gate if all claims turn out to be for other
+devices. Not gating would be worse: without device taints, kube-scheduler would allocate Muster's devices to the pod. If
+the webhook is down, pods get no gate or labels; the taint keeps them pending until Muster adopts them. Pods without
+devices get only a gate, and only if their gang may have to wait for capacity.
 
-The same pod may be asked about twice (another webhook changed it) or never be kept (dry run): nothing is remembered, and
-what is right already is left alone.
+The logic is stateless and idempotent, because of webhook reinvocation and dry runs.
 """
 
 import functools
@@ -34,58 +33,55 @@ CLAIM = "ResourceClaim"
 TEMPLATE = "ResourceClaimTemplate"
 
 GROUPED = operators.registry().grouping_keys
-"""Only pods with one of these are read whole for their gang, if they have no claims: all others are to cost nothing."""
+"""Label and annotation keys that group pods. For speed, a pod without claims is checked for a gang only if it has one."""
 
 Operation = dict[str, Any]
 
 Trace = Callable[[str, str], str]
-"""Returns the traceparent for a pod, by its decision id and the traceparent that it has; "" to leave it as it is."""
+"""Maps (decision id, existing traceparent) to the pod's traceparent, or to "" to leave it unchanged."""
 
 
 class ClusterLookup(Protocol):
-    """What is known of the cluster. Every method answers from memory at once, and changes nothing."""
+    """The webhook's read-only view of the cluster cache. No method does I/O."""
 
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a ResourceClaim or ResourceClaimTemplate asks for our devices; None where it is not known.
+        """Return whether a ResourceClaim or ResourceClaimTemplate requests Muster's devices, or None if unknown.
 
-        A lookup may have `owned` too, with the same arguments: whether it is known to ask for devices that were handed over.
+        The optional method `owned` takes the same arguments, and returns whether it certainly requests devices that
+        only Muster may allocate.
         """
 
     def gang(self, pod: JsonObject) -> str:
-        """Return the name of the pod's GangPlacement, "" if only a later look can decide it.
+        """Return the name of the pod's GangPlacement, or "" if it cannot be determined yet.
 
-        `pod` is the object as it came, with ``metadata.namespace`` set; ``metadata.name`` is "" where the API server is
-        going to make it from ``generateName``.
+        `pod` is the object under review, with `metadata.namespace` set. Its name is "" if it uses `generateName`. The
+        optional method `accompanies` returns whether a pod without claims must wait for its gang to fit.
 
         Raises
         ------
         Contradiction
-            Annotations of pod and owner together that cannot be followed; the pod is refused.
+            The annotations of the pod and its owner conflict. The pod is denied.
         ValueError
-            The pod can't be read; it comes ungated, as the webhook's failure policy says.
-
-        Notes
-        -----
-        A lookup may have `accompanies` too: whether a pod without claims waits until its gang has room.
+            The pod is malformed. The webhook's failure policy admits it without a gate.
         """
 
     def tenant(self, namespace: str) -> str:
-        """Return the tenant of pods that name none: the namespace's, or else the namespace's name.
+        """Return a namespace's default tenant: the configured one, or else the namespace's name.
 
-        A lookup may have `only_tenant` too: the tenant of all pods of a namespace whatever they name, "" for none.
+        The optional method `only_tenant` returns a tenant that overrides the pods' own labels, or "".
         """
 
     def decision_id(self, pod: JsonObject, gang: str) -> str:
         """Return the decision id of the pod's owner or gang where there is one, else a new one."""
 
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
-        """Return the extended resources that become claims, with their device classes.
+        """Return the extended resources that the webhook converts to claims, mapped to their DeviceClasses.
 
-        `node` is the one that a pod names itself. What a device plugin gives out there becomes no claim.
+        `node` is the pod's `nodeName`, if set. Resources that a device plugin serves there are not converted.
 
-        A lookup may have `class_of` too: the class of the claim that any other resource becomes, "" for none. And
-        `keeps_resource`: whether a namespace has opted out. And `plans_on_plugin`: whether a pod is gated for a resource
-        that it keeps.
+        Optional methods: `class_of` returns the DeviceClass for any other resource, or "". `keeps_resource` returns
+        whether a namespace opted out of conversion. `plans_on_plugin` returns whether an unconverted resource gates the
+        pod.
         """
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
@@ -94,13 +90,7 @@ class ClusterLookup(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class GangMembership:
-    """What ties a gated pod to the rest of its gang, as the pod has it afterwards.
-
-    Attributes
-    ----------
-    traceparent : str
-        "" where nothing is traced.
-    """
+    """The gang name, decision id and traceparent ("" without tracing) that the webhook assigns to a gated pod."""
 
     where: str
     gang: str
@@ -110,16 +100,16 @@ class GangMembership:
 
 @dataclass(frozen=True, slots=True)
 class AdmissionVerdict:
-    """What becomes of a pod.
+    """The webhook's decision about a pod.
 
     Attributes
     ----------
     denied : str
-        Why it may not be created; "" where it may.
+        The reason for denying the pod, or "" if it is admitted.
     patch : tuple of dict
-        Operations of a JSON patch.
+        JSON patch operations.
     accompanies : bool
-        Whether it has no claims, and waits for a gang that may have some.
+        Whether the pod has no claims, and is gated only to wait for its gang.
     """
 
     denied: str = ""
@@ -130,22 +120,19 @@ class AdmissionVerdict:
 
     @property
     def outcome(self) -> str:
-        """Return the word for it: ``denied``, ``gated`` or ``left``."""
+        """The outcome label for metrics: `denied`, `gated` or `left` (not gated)."""
         return "denied" if self.denied else "gated" if self.stamp or self.accompanies else "left"
 
 
 def untraced(decision_id: str, given: str) -> str:
-    """Return no traceparent for a pod: nothing is traced."""
+    """Return an empty traceparent. This is the `Trace` callback when tracing is off."""
     return ""
 
 
 def decided(known: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced) -> tuple[bytes, AdmissionVerdict]:
-    """Answer one review, and return what was decided.
+    """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
 
-    Raises
-    ------
-    BadRequest
-        Not a review of a pod.
+    Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
     """
     asked = admission_review.read(body)
     if asked.operation != "CREATE" or asked.sub_resource:
@@ -184,10 +171,10 @@ def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
 
 
 def _claimed(known: ClusterLookup, namespace: str, spec: admission_review.Spec) -> Mapping[str, str]:
-    """Return the extended resources that become claims, with their classes; none if the pod asks for none of them."""
+    """Return the convertible extended resources with their DeviceClasses, or {} if the pod requests none of them."""
     asked = {resource for resource, _ in _extended(spec)}
     classes = dict(known.claimed_resources(spec.node_name))
-    if hasattr(known, "class_of"):  # lookups that programs wrote for 0.1.0 have none
+    if hasattr(known, "class_of"):  # lookups written for release 0.1.0 lack it
         classes |= {resource: name for resource in sorted(asked) if (name := known.class_of(resource))}
     if hasattr(known, "keeps_resource"):
         classes = {
@@ -197,7 +184,7 @@ def _claimed(known: ClusterLookup, namespace: str, spec: admission_review.Spec) 
 
 
 def _asks_plugin(known: ClusterLookup, spec: admission_review.Spec) -> bool:
-    """Return whether a pod without a node waits for a plan on the nodes of a device plugin."""
+    """Return whether a pod without `nodeName` requests a device plugin resource that Muster plans."""
     if spec.node_name or not hasattr(known, "plans_on_plugin"):
         return False
     # The API server has written the amounts in their canonical form.
@@ -208,22 +195,19 @@ def _asks_plugin(known: ClusterLookup, spec: admission_review.Spec) -> bool:
 def _with_claims(
     pod: JsonObject, resources: Mapping[str, str], limited: Collection[str]
 ) -> tuple[admission_review.Pod, JsonObject, tuple[Operation, ...]]:
-    """Return a pod with claims in the place of extended resources, twice, and the patch that makes it."""
+    """Convert a pod's extended resources to claims. Return the new pod as a struct and as JSON, and the patch."""
     spec, patch = extended_claims.rewritten(pod["spec"], resources, limited)
     changed = {**pod, "spec": spec}
     return admission_review.from_whole(changed), changed, patch
 
 
 def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
-    """Answer a review of a pod that kube-scheduler places itself, and return what was decided.
+    """Handle the AdmissionReview of a pod in an unmanaged namespace, opting it in to the extender if it uses Muster.
 
-    kube-scheduler asks its extender only about pods that request `names.SCORED`, so that all others cost nothing. It looks
-    for the name alone: a request for 0 is fulfilled by every node, also where no extender is configured.
+    The patch requests 0 of `names.SCORED`. kube-scheduler calls the extender only for pods that name this resource, so
+    other pods cost nothing. Every node satisfies a request for 0, even without an extender.
 
-    Raises
-    ------
-    BadRequest
-        Not a review of a pod.
+    Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
     """
     asked = admission_review.read(body)
     pod = admission_review.pod(asked)
@@ -236,7 +220,10 @@ def marked(known: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, Admiss
 
 
 def _is_scored(known: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
-    """Return whether a pod of an unmanaged namespace has asked for Muster: by its devices, or by its scheduler's name."""
+    """Return whether the extender should score a pod of an unmanaged namespace.
+
+    The pod must claim devices that Muster owns or, if it names Muster's kube-scheduler, devices that may be Muster's.
+    """
     claims = spec.resource_claims or ()
     if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(known, "owned"):
         return _waits(known, namespace, claims)
@@ -249,7 +236,7 @@ def _is_scored(known: ClusterLookup, namespace: str, spec: admission_review.Spec
 
 
 def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
-    """Yield what has a container request 0 of the resource; of an extended resource the limit has to be the same."""
+    """Yield JSON patch operations that set the first container's request and limit for `names.SCORED` to 0."""
     place = ("spec", "containers", "0", "resources")
     if resources is None:
         yield _add(place, {"limits": {names.SCORED: "0"}, "requests": {names.SCORED: "0"}})
@@ -268,18 +255,15 @@ def judged(
     whole: Callable[[], JsonObject],
     trace: Trace = untraced,
 ) -> AdmissionVerdict:
-    """Decide about a pod; `whole` gives all its fields, and is called only for pods that are gated.
+    """Decide whether to deny a new pod, gate and label it, or admit it unchanged.
 
-    Raises
-    ------
-    BadRequest
-        A pod that `known` can't read.
+    `whole` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
     """
     if not (_waits(known, namespace, pod.spec.resource_claims or ()) or _asks_plugin(known, pod.spec)):
         verdict = _without_devices(namespace, pod.metadata, whole)
         waits = not verdict.denied and _accompanies(known, pod, whole)
         return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict
-    if pod.spec.node_name:  # the API server refuses a gate beside a node
+    if pod.spec.node_name:  # the API server rejects a gate together with nodeName
         return AdmissionVerdict(
             warnings=(
                 f"Muster chooses only the devices of a pod that names its node itself ({pod.spec.node_name[:40]})",
@@ -313,7 +297,7 @@ def _where(namespace: str, metadata: admission_review.Metadata) -> str:
 def _without_devices(
     namespace: str, metadata: admission_review.Metadata, whole: Callable[[], JsonObject]
 ) -> AdmissionVerdict:
-    """Refuse a pod that asks Muster for a place and not for devices; one that a controller made is only warned of."""
+    """Deny a device-less pod with misspelt or ineffective Muster annotations, or only warn if a controller owns it."""
     annotations = metadata.annotations or {}
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return AdmissionVerdict()
@@ -326,7 +310,7 @@ def _without_devices(
 
 
 def _accompanies(known: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
-    """Return whether a pod without claims waits for its gang; lookups that programs wrote for 0.1.0 let none wait."""
+    """Return whether a pod without claims must be gated with its gang. Always False for lookups written for 0.1.0."""
     marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
     if (
         pod.spec.node_name
@@ -338,7 +322,7 @@ def _accompanies(known: ClusterLookup, pod: admission_review.Pod, whole: Callabl
     try:
         return bool(known.accompanies(whole()))
     except ValueError:
-        return False  # the API server will say what is wrong with it
+        return False  # the API server's validation will report it
 
 
 def _is_controlled(metadata: admission_review.Metadata) -> bool:
@@ -346,13 +330,9 @@ def _is_controlled(metadata: admission_review.Metadata) -> bool:
 
 
 def _check(metadata: admission_review.Metadata, where: str) -> None:
-    """Refuse annotations that can't be followed, and misspelt ones where a person reads the answer.
+    """Raise `Contradiction` for invalid annotations and, unless a controller owns the pod, for misspelt ones.
 
-    The pods of a controller come from a template that exists: to refuse them would end what ran until now.
-
-    Raises
-    ------
-    Contradiction
+    A controller's template already exists, so denying its pods would break a running workload.
     """
     annotations = metadata.annotations or {}
     read(annotations, where, whole=False)
@@ -362,7 +342,7 @@ def _check(metadata: admission_review.Metadata, where: str) -> None:
 
 
 def _waits(known: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
-    """Return whether a pod with these claims has to wait for a plan."""
+    """Return whether any of the claims may request Muster's devices, so that the pod must be gated."""
     return any(_may_be_ours(known, namespace, claim) for claim in claims)
 
 
@@ -382,7 +362,7 @@ def _gate(spec: admission_review.Spec) -> Iterator[Operation]:
 
 
 def _freed(before: JsonObject, after: JsonObject) -> Iterator[Operation]:
-    """Yield what takes a former place off a pod."""
+    """Yield JSON patch operations that remove an earlier plan's annotations and node pin from a copied pod."""
     notes = before["metadata"].get("annotations") or {}
     for key in former_places.PLANNED:
         if key in notes and key not in after["metadata"]["annotations"]:
@@ -399,7 +379,7 @@ def _spreads(spec: JsonObject) -> Iterator[Operation]:
 def _stamp(
     known: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
 ) -> GangMembership:
-    """Return the pod's gang, decision id and trace; those that it has already are kept."""
+    """Determine a pod's gang, decision id and traceparent, reusing the id and trace in its annotations."""
     annotations, gang = metadata.annotations or {}, known.gang(whole)
     decision_id = annotations.get(names.DECISION) or known.decision_id(whole, gang)
     given = annotations.get(names.TRACEPARENT, "")
@@ -407,7 +387,7 @@ def _stamp(
 
 
 def _tenant(known: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
-    """Return whose a pod is; the lookups that programs wrote for release 0.1.0 know of no only tenant."""
+    """Return a pod's tenant: the one that its namespace enforces, else its label, else the namespace's default."""
     only = known.only_tenant(namespace) if hasattr(known, "only_tenant") else ""
     return only or (metadata.labels or {}).get(names.TENANT) or known.tenant(namespace)
 
@@ -418,9 +398,9 @@ def _stamps(
     stamp: GangMembership,
     group: Mapping[str, str],
 ) -> Iterator[Operation]:
-    """Yield the labels and the annotations.
+    """Yield JSON patch operations for a pod's gang and tenant labels, and its decision and trace annotations.
 
-    The gang label is ours alone: a pod that names another's gang would otherwise be taken for its member.
+    A user-supplied gang label is overwritten or removed, so that a pod cannot join someone else's gang.
     """
     labels = metadata.labels or {}
     wanted = {names.GANG: stamp.gang} if stamp.gang else {}
@@ -435,7 +415,7 @@ def _stamps(
 
 
 def _entries(field: str, there: Mapping[str, str] | None, wanted: Mapping[str, str]) -> Iterator[Operation]:
-    """Yield what brings entries into a map of the metadata that may be missing, null, or right already."""
+    """Yield JSON patch operations that merge `wanted` into a metadata map, creating the map if `there` is None."""
     if there is None and wanted:
         yield _add(("metadata", field), dict(wanted))
         return

@@ -1,4 +1,4 @@
-"""Refuses a muster.dev document when it is applied, for the reason for which the control loop would refuse it."""
+"""The webhook that validates muster.dev custom resources with the same checks as the control loop."""
 
 from scheduler.common import bad_input
 from scheduler.common.http import admission_review, extender_messages
@@ -10,11 +10,10 @@ Present = tuple[interfaces.Loop, interfaces.InForce]
 
 
 def decided(present: Present | None, body: bytes | bytearray) -> bytes:
-    """Return the answer to an AdmissionReview. A replica that is not synced checks the object by itself.
+    """Validate a muster.dev custom resource, and return the encoded AdmissionReview response.
 
-    Raises
-    ------
-    BadRequest
+    If `present` is None (not synced yet), checks against other objects are skipped. Raises `BadRequest` for a malformed
+    review.
     """
     asked = admission_review.read(body)
     kind = next((kind for kind in registry.RESOURCES if kind.name == asked.kind.kind), None)
@@ -24,7 +23,7 @@ def decided(present: Present | None, body: bytes | bytearray) -> bytes:
         item = admission_review.whole(asked)
     except (KeyError, TypeError) as error:
         raise extender_messages.BadRequest("request.object: it has no metadata") from error
-    name = item["metadata"]["name"] or f"{item['metadata'].get('generateName', '')}xxxxx"  # as long as a generated one
+    name = item["metadata"]["name"] or f"{item['metadata'].get('generateName', '')}xxxxx"  # length of a generated name
     try:
         value = kind.read_object(name, objects.spec_of(item))
         if present is None:

@@ -1,7 +1,7 @@
-"""Questions over HTTP: routes that read, answers with a type of their own, and errors as problem documents (RFC 9457).
+"""HTTP routing for the explain API, with typed responses and errors as problem documents (RFC 9457).
 
-Who answers is passed in. A question says its path, its parameters and the type of its answer; the routes and the OpenAPI
-document are both made from that, so that they can't differ.
+A `Question` declares an endpoint's path, parameters, response type and handler. Both the routes and the OpenAPI
+document are generated from it, so they cannot diverge.
 """
 
 import asyncio
@@ -22,15 +22,15 @@ from scheduler.common.http import extender_messages, request_bodies
 from scheduler.common.http.problems import Busy, Forbidden, NotFound, NotSynced
 
 MAX_MANIFEST = 1024 * 1024
-"""Bytes of a manifest."""
+"""The maximum size of a request body, in bytes."""
 
 MAX_TEXT = 253
-"""Characters of a name in a path or a query: the longest name that an object can have."""
+"""The maximum length of a parameter, which is that of an object name."""
 
 PROBLEM = "application/problem+json"
 
 READABLE = "muster.readable"
-"""Who guards the routes puts here into the scope what tells the namespaces that the caller may read; all without."""
+"""The ASGI scope key for the callback that checks the caller's namespace access. If it is absent, all are readable."""
 
 
 Result = TypeVar("Result")
@@ -38,16 +38,14 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """What may be asked with a question.
+    """A path or query parameter of an endpoint.
 
     Attributes
     ----------
-    kind : type
-        `str` or `int`.
     default : str or int or None
-        None for a part of the path.
+        None for a path parameter.
     most, least : int
-        The largest and the smallest number.
+        The bounds of an integer parameter.
     """
 
     name: str
@@ -59,13 +57,12 @@ class Parameter:
 
     @property
     def in_path(self) -> bool:
-        """Return whether it is a part of the path."""
         return self.default is None
 
 
 @dataclass(frozen=True, slots=True)
 class ExplainRequest:
-    """A question as it came: parameters checked, the body of a POST at most `MAX_MANIFEST` bytes, and who may see what."""
+    """A validated request: string and integer parameters, the body, and the caller's readable namespaces."""
 
     words: Mapping[str, str] = field(default_factory=dict)
     numbers: Mapping[str, int] = field(default_factory=dict)
@@ -75,18 +72,18 @@ class ExplainRequest:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """One route.
+    """The declaration of one endpoint of the explain API.
 
     Attributes
     ----------
     path : str
-        With the names of parameters in braces.
+        The route, with path parameters in braces.
     answer : type
-        A msgspec Struct.
+        The response type.
     ask : callable
-        Raises `NotFound`, `NotSynced`, `Busy`, `Forbidden`, or ValueError for what can't be read.
+        The handler. It may raise `NotFound`, `NotSynced`, `Busy`, `Forbidden`, `BadRequest` or `BadInput`.
     reads : str
-        What the body is, for people; "" for a GET.
+        A description of the POST body, or "" for a GET endpoint.
     """
 
     path: str
@@ -99,11 +96,10 @@ class Question:
 
     @property
     def method(self) -> str:
-        """Return GET or POST."""
         return "POST" if self.reads else "GET"
 
     def route(self, problem: Callable[[int, str], msgspec.Struct]) -> Route:
-        """Return the route; `problem` makes the body of an error from status and detail."""
+        """Build the endpoint's Starlette route. `problem` builds an error body from a status and a detail text."""
 
         async def answered(request: Request) -> Response:
             return await _answer(self, problem, request)
@@ -112,12 +108,11 @@ class Question:
 
 
 def routes(questions: Sequence[Question], problem: Callable[[int, str], msgspec.Struct]) -> tuple[Route, ...]:
-    """Return the routes of questions."""
     return tuple(question.route(problem) for question in questions)
 
 
 async def _answer(question: Question, problem: Callable[[int, str], msgspec.Struct], request: Request) -> Response:
-    """Read, ask, answer; what goes wrong becomes a status and a sentence."""
+    """Validate a request and call its handler, mapping expected exceptions to HTTP problem responses."""
     try:
         return _json(await question.ask(await _asked(question, request)), 200)
     except NotFound as error:
@@ -138,12 +133,9 @@ def _json(value: Any, status: int, headers: Mapping[str, str] | None = None) -> 
 
 
 async def _asked(question: Question, request: Request) -> ExplainRequest:
-    """Check what was asked.
+    """Parse and validate a request's parameters and body.
 
-    Raises
-    ------
-    BadRequest
-        Unknown, repeated or malformed parameters, or a body that is too large.
+    Raises `BadRequest` for unknown, repeated or malformed parameters, or an oversized body.
     """
     known = {parameter.name: parameter for parameter in question.parameters if not parameter.in_path}
     for name in request.query_params:
@@ -191,18 +183,13 @@ def _number(parameter: Parameter, text: str) -> int:
 
 @dataclass(slots=True, eq=False)
 class OneAtATime:
-    """Lets one costly question be answered at a time, off the loop, and refuses others after a short wait."""
+    """Serializes expensive queries in a worker thread, and rejects any that waits longer than `wait_s`."""
 
     wait_s: float = 5.0
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def run(self, job: Callable[[], Result]) -> Result:
-        """Run a job in a thread.
-
-        Raises
-        ------
-        Busy
-        """
+        """Run `job` in a thread once no other job is running. Raises `Busy` after waiting `wait_s` seconds."""
         try:
             async with asyncio.timeout(self.wait_s):
                 await self._lock.acquire()

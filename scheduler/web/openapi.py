@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1 document of the explain routes, made from the questions and the types of their answers."""
+"""Generate the explain API's OpenAPI 3.1 document from its endpoint declarations and response types."""
 
 import inspect
 from collections.abc import Sequence
@@ -24,13 +24,7 @@ ERRORS = {
 
 
 def document(questions: Sequence[explain_routes.Question], problem: type[msgspec.Struct], version: str) -> JsonDict:
-    """Return the document.
-
-    Parameters
-    ----------
-    problem : type
-        Of the body of every error.
-    """
+    """Build the OpenAPI document for the endpoints. `problem` is the type of all error bodies."""
     types: list[type[msgspec.Struct]] = [*(question.answer for question in questions), problem]
     _, schemas = msgspec.json.schema_components(types, ref_template=REF)
     paths: JsonDict = {}
@@ -48,7 +42,7 @@ def document(questions: Sequence[explain_routes.Question], problem: type[msgspec
 
 
 def route(questions: Sequence[explain_routes.Question], problem: type[msgspec.Struct], version: str) -> Route:
-    """Return the route that serves the document; it is made once."""
+    """Return a route that serves the OpenAPI document, which is encoded once."""
     body = msgspec.json.encode(document(questions, problem, version))
 
     async def served(request: Request) -> Response:

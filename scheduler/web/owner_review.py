@@ -1,9 +1,7 @@
-"""What the webhook says of an object that makes pods, as a Job does.
+"""The webhook that validates workload objects with pod templates, such as Jobs.
 
-Annotations that have no effect, or that contradict each other, are refused. Fields that a Job lacks to survive an eviction are
-warned of.
-
-The user who applies the object sees the answer. The review of its pods would come too late: their controller gets the warnings.
+It denies ineffective or conflicting annotations, and warns about fields that a Job needs to survive an eviction.
+Checking here reaches the user, whereas warnings about pods go only to their controller.
 """
 
 from collections.abc import Iterator
@@ -39,17 +37,14 @@ class PodTemplate:
 
     @property
     def may_have_devices(self) -> bool:
-        """Return whether its pods may ask for our devices."""
+        """Whether the template's pods may request Muster's devices."""
         return bool(self.spec.get("resourceClaims")) or idle_annotations.may_have_devices(self.annotations, self.spec)
 
 
 def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]:
-    """Answer one review, and return what was decided.
+    """Validate the Muster annotations of a workload. Return the encoded AdmissionReview response and the verdict.
 
-    Raises
-    ------
-    BadRequest
-        Not a review.
+    Only new objects without a controller are denied; others get warnings. Raises `BadRequest` for a malformed review.
     """
     asked = admission_review.read(body)
     item = admission_review.whole(asked)
@@ -70,19 +65,19 @@ def decided(body: bytes | bytearray) -> tuple[bytes, admission.AdmissionVerdict]
         for pod in _templates(item, "", {})
         for text in unread_keys.on_template(pod.annotations, pod.spec.get("schedulerName"))
     )
-    # To refuse a change may keep a controller from its work.
+    # Only warn, because denying an update could block a controller.
     warnings = (*problems, *shares, *unread_notes, *lost, *advice)
     return admission_review.allowed(asked.uid, (), warnings), admission.AdmissionVerdict(warnings=warnings)
 
 
 def _misspelt(item: JsonObject, where: str) -> Iterator[str]:
-    """Yield the annotations and labels that are nearly ones that Muster reads."""
+    """Yield an error message for each annotation or label that looks like a typo of one of Muster's."""
     for place, metadata in _metadata(item):
         yield from map(str, misspelt(_map(metadata, ANNOTATIONS), _map(metadata, LABELS), _place(where, place)))
 
 
 def _problems(item: JsonObject, where: str) -> Iterator[str]:
-    """Yield why annotations can't be followed."""
+    """Yield error messages for template annotations that conflict, or have no effect without devices."""
     templates = list(_templates(item, "", {}))
     for template in templates:
         try:
@@ -95,7 +90,7 @@ def _problems(item: JsonObject, where: str) -> Iterator[str]:
 
 
 def _lost_marks(item: JsonObject) -> Iterator[str]:
-    """Yield the marks for Volcano or KAI that an object has and its templates lack: KAI would read them there."""
+    """Yield a warning for each Volcano or KAI key that is set on the owner, where Muster ignores it, but on no template."""
     own, *inner = (_map(metadata, LABELS) | _map(metadata, ANNOTATIONS) for _, metadata in _metadata(item))
     if any(template.may_have_devices for template in _templates(item, "", {})):
         keys = sorted(key for each in operators.registry().schedulers for key in each.owner_keys)
@@ -104,7 +99,7 @@ def _lost_marks(item: JsonObject) -> Iterator[str]:
 
 
 def _advice(item: JsonObject, operator: interfaces.WorkloadOperator) -> Iterator[str]:
-    """Yield what the Jobs in an object lack that may have devices."""
+    """Yield a warning for each field that a Job with devices, at any depth in `item`, lacks to survive evictions."""
     spec = item.get("spec")
     template = spec.get("template") if isinstance(spec, dict) else None
     if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
@@ -129,7 +124,7 @@ def _map(metadata: JsonObject, name: str) -> Notes:
 
 
 def _metadata(item: JsonObject, place: str = "") -> Iterator[tuple[str, JsonObject]]:
-    """Yield the metadata of an object and of every template in it, with their places."""
+    """Yield (field path, metadata) for an object and every template nested in it."""
     metadata = item.get("metadata")
     if isinstance(metadata, dict):
         yield place, metadata
@@ -138,7 +133,7 @@ def _metadata(item: JsonObject, place: str = "") -> Iterator[tuple[str, JsonObje
 
 
 def _templates(item: JsonObject, place: str, above: Notes) -> Iterator[PodTemplate]:
-    """Yield each pod template with the annotations of everything around it, which hold for it too."""
+    """Yield each nested pod template, with its annotations merged over those of the enclosing objects."""
     metadata = item.get("metadata") or {}
     notes = above | _map(metadata, ANNOTATIONS)
     spec = item.get("spec")

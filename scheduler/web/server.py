@@ -25,12 +25,12 @@ VERBS = ("filter", "prioritize", "preempt")
 VERDICTS = ("all", "some", "none")
 
 BUCKETS = (0.0002, 0.0005, 0.001, 0.0015, 0.002, 0.003, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0)
-"""Seconds. The goal is 2 ms; kube-scheduler's usual patience for an extender is 1 s."""
+"""Latency buckets in seconds. The target is 2 ms, and the usual extender timeout is 1 s."""
 
 
 @dataclass(frozen=True, slots=True)
 class Metrics:
-    """What is counted per verb."""
+    """The extender's Prometheus metrics."""
 
     registry: prometheus_client.CollectorRegistry
     seconds: prometheus_client.Histogram
@@ -39,7 +39,7 @@ class Metrics:
 
     @classmethod
     def new(cls, registry: prometheus_client.CollectorRegistry | None = None) -> "Metrics":
-        """Return metrics in a registry, in one of their own by default."""
+        """Register the extender's metrics in `registry`, or in a new registry."""
         registry = registry or prometheus_client.CollectorRegistry()
         seconds = prometheus_client.Histogram(
             "muster_extender_duration_seconds",
@@ -71,22 +71,20 @@ class Metrics:
 
 @dataclass(frozen=True, slots=True)
 class Routes:
-    """The routes.
+    """The HTTP handlers for the extender's verbs, the health probes and metrics.
 
     Attributes
     ----------
     decisions : callable
-        Who decides now; None until the state is synced. Called for every request, so the owner may exchange it.
+        Returns the current extender logic, or None until the cache has synced. It is called for each request.
     weight : int
         The extender's weight in kube-scheduler's configuration.
     also : tuple of Route
-        Routes of others: the gating webhook.
+        Additional routes, such as the webhook's.
     verbs : tuple of str
-        The extender's verbs that are served; none on the port for those who show no certificate.
-    middleware : tuple of Middleware
-        Around all routes.
+        The verbs to serve. Empty on the port that requires no client certificate.
     catch_up : callable or None
-        Awaited before each verb, so that `decisions` know all that has happened.
+        Awaited before each verb, to apply deferred watch events.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
@@ -104,40 +102,31 @@ class Routes:
         return Starlette(routes=[*routes, Route("/metrics", self.exposed), *self.also], middleware=self.middleware)
 
     async def filter(self, request: Request) -> Response:
-        """Answer which nodes can take a pod."""
         return await self._answer("filter", request)
 
     async def prioritize(self, request: Request) -> Response:
-        """Answer how good the nodes are for a pod."""
         return await self._answer("prioritize", request)
 
     async def preempt(self, request: Request) -> Response:
-        """Answer on which nodes evictions would help."""
         return await self._answer("preempt", request)
 
     async def healthz(self, request: Request) -> Response:
-        """Answer that the process lives."""
         return Response(b"ok\n", media_type="text/plain")
 
     async def readyz(self, request: Request) -> Response:
-        """Answer whether decisions can be asked for."""
+        """Serve the readiness probe: 503 until the cache has synced, then 200."""
         if self.decisions() is None:
             return Response(b"not synced with the API server yet\n", 503, media_type="text/plain")
         return Response(b"ok\n", media_type="text/plain")
 
     async def exposed(self, request: Request) -> Response:
-        """Answer the metrics in Prometheus's text format."""
+        """Serve the metrics in Prometheus's text format."""
         return Response(
             exposition.generate_latest(self.metrics.registry), headers={"Content-Type": exposition.CONTENT_TYPE_LATEST}
         )
 
     def answer(self, verb: str, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:
-        """Return the answer of a verb to a whole body.
-
-        Raises
-        ------
-        BadRequest
-        """
+        """Decode an extender request body, run `verb`, and return the encoded response. Raises `BadRequest`."""
         match verb:
             case "filter":
                 verdict = extenders.filtered(deciding, extender_messages.read_args(body))
@@ -148,7 +137,7 @@ class Routes:
         return extender_messages.encode(extenders.preempted(deciding, extender_messages.read_preemption(body)))
 
     async def _answer(self, verb: str, request: Request) -> Response:
-        """Read, decide, count. A request that can't be read is a 400, one that comes too early a 503."""
+        """Serve one extender request and record its metrics. Respond with 400 if it is malformed, or 503 before sync."""
         try:
             body = await request_bodies.read(request, extender_messages.MAX_BYTES)
             begin = time.perf_counter()
@@ -172,7 +161,7 @@ class Routes:
 
 
 def error_response(code: int, problem: str) -> Response:
-    """Return the answer to a request that was refused."""
+    """Return a JSON error response with the HTTP status `code`."""
     return Response(extender_messages.encode(extender_messages.ErrorBody(problem)), code, media_type="application/json")
 
 

@@ -1,4 +1,4 @@
-"""The HTTP side of the gating webhook: one route for the server, and what is counted of it."""
+"""The HTTP routes and metrics of Muster's admission webhooks."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -20,7 +20,7 @@ DOCUMENTS_PATH = "/review-documents"
 OUTCOMES = ("gated", "left", "denied")
 
 Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict | None]]
-"""Returns the answer to a review, and the verdict if it is about pods."""
+"""Maps a review's body to the encoded response, and a verdict unless the review is of a muster.dev resource."""
 
 Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 """Called for each gated pod: decision id, traceparent, when the review came (monotonic clock), attributes."""
@@ -28,7 +28,7 @@ Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """Answers the API server from what is known of the cluster."""
+    """Serves the API server's AdmissionReviews from the cluster cache."""
 
     known: admission.ClusterLookup
     seconds: prometheus_client.Histogram
@@ -46,7 +46,7 @@ class Webhook:
         trace: admission.Trace = admission.untraced,
         admitted: Admitted = lambda *_: None,
     ) -> "Webhook":
-        """Return a webhook that counts in `registry`."""
+        """Create a webhook and register its metrics in `registry`."""
         seconds = prometheus_client.Histogram(
             "muster_admission_duration_seconds",
             "Time that the webhook takes to answer an admission review.",
@@ -68,33 +68,33 @@ class Webhook:
         return cls(known, seconds, answers, reviews, trace, admitted)
 
     def route(self) -> Route:
-        """Return the route of the gate."""
+        """Return the route of the webhook that gates pods."""
         return Route(PATH, self.mutate_pods, methods=["POST"])
 
     def routes(self) -> tuple[Route, ...]:
-        """Return what the server adds to its routes."""
+        """Return the routes of all four webhooks."""
         marks = Route(MARK_PATH, self.mark_pods, methods=["POST"])
         owners = Route(OWNERS_PATH, self.review_owners, methods=["POST"])
         return self.route(), marks, owners, Route(DOCUMENTS_PATH, self.review_documents, methods=["POST"])
 
     async def mutate_pods(self, request: Request) -> Response:
-        """Gate the pods of managed namespaces that ask for our devices."""
+        """Gate the pods of managed namespaces that request Muster's devices."""
         return await self._answer(request, lambda body: admission.decided(self.known, body, self.trace))
 
     async def mark_pods(self, request: Request) -> Response:
-        """Mark the pods of other namespaces whose nodes the extender scores."""
+        """Opt pods of unmanaged namespaces in to the extender if they use Muster's devices."""
         return await self._answer(request, lambda body: admission.marked(self.known, body))
 
     async def review_owners(self, request: Request) -> Response:
-        """Say what is wrong with the annotations of Jobs and the like."""
+        """Validate the Muster annotations of Jobs and other workloads."""
         return await self._answer(request, owner_review.decided)
 
     async def review_documents(self, request: Request) -> Response:
-        """Refuse a wrong muster.dev document."""
+        """Validate a muster.dev custom resource."""
         return await self._answer(request, lambda body: (document_review.decided(self.documents(), body), None))
 
     async def _answer(self, request: Request, decide: Decide) -> Response:
-        """Answer an AdmissionReview; one that can't be read is a 400 with a sentence."""
+        """Serve an AdmissionReview through `decide`, and record metrics and traces. A malformed review gets a 400."""
         try:
             body = await request_bodies.read(request, admission_review.MAX_BYTES)
             begin, came = time.perf_counter(), time.monotonic()

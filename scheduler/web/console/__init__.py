@@ -1,1 +1,1 @@
-"""The console: pages for a browser, which ask the explain routes."""
+"""The web console: static pages that query the explain API."""

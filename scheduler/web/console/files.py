@@ -6,7 +6,7 @@ from importlib import resources
 KINDS = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 
 HEADERS = {
-    # Scripts and styles of these files alone: a name that looks like markup could run nothing even if it were taken for some.
+    # Allow only the console's own scripts and styles, so that markup injected through a name cannot run.
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
@@ -17,14 +17,14 @@ HEADERS = {
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A file as it is served."""
+    """A static file's content and media type."""
 
     content: bytes
     kind: str
 
 
 def read() -> dict[str, File]:
-    """Return all files by name; that of the folder itself, "", is the page."""
+    """Load the console's static files by name. The name "" maps to `index.html`."""
     folder = resources.files("scheduler.web.console") / "static"
     paths = {path.name: path for path in folder.iterdir() if path.name.rpartition(".")[2] in KINDS}
     files = {name: File(path.read_bytes(), KINDS[name.rpartition(".")[2]]) for name, path in paths.items()}

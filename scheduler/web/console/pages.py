@@ -1,4 +1,4 @@
-"""The routes of the console's files. What the page asks for is protected like every other answer."""
+"""Routes for the console's static files. The data that the page fetches is protected by the explain API."""
 
 import hashlib
 
@@ -20,7 +20,7 @@ async def _to_console(_: Request) -> Response:
 
 
 def _page(path: str, file: files.File) -> Route:
-    """Return the route of a file that is kept in memory."""
+    """Return a route that serves a static file from memory, with ETag validation."""
     tag = f'"{hashlib.sha256(file.content).hexdigest()[:16]}"'
     headers = {**files.HEADERS, "ETag": tag}
 

@@ -1,1 +1,1 @@
-"""The HTTP extender of kube-scheduler: its messages, and what Muster answers about nodes."""
+"""Muster's kube-scheduler extender: filter, prioritize and preempt."""

@@ -20,7 +20,7 @@ from scheduler.web.extender_api import extenders, first_fit, node_names
 Ints = NDArray[np.int64]
 
 MAX_ROWS = 256
-"""Requests whose costs are kept; the oldest goes first. 200 kB each at 5,000 nodes."""
+"""The number of requests whose node costs are cached, evicted oldest first. Each takes 200 kB at 5,000 nodes."""
 
 NO_GPU_NODE = "muster: the node publishes no devices that Muster manages"
 DOWN = "muster: the node is cordoned or failed"
@@ -29,23 +29,15 @@ TAKEN = f"muster: {reasons.Reason.GPUS.value}: too few suitable GPUs of the node
 FULL = "muster: CPU, memory, pods, NICs or accelerators of the node do not suffice"
 
 REASONS = (NO_GPU_NODE, DOWN, UNSUITED, TAKEN, FULL)
-"""Few different sentences, since kube-scheduler counts equal ones."""
+"""Filter failure messages. There are few, because kube-scheduler aggregates identical ones."""
 
 PASSING = 3
-"""From this row of `REASONS` on, an eviction may help."""
+"""The index of the first entry of `REASONS` that preemption may resolve."""
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """What is evicted together.
-
-    Attributes
-    ----------
-    pods : tuple of str
-        UIDs: one pod, or all pods of a gang.
-    grants : tuple of Grant
-        What the snapshot holds for them.
-    """
+    """A unit of eviction: the UIDs of one pod or of a whole gang, and their allocations."""
 
     pods: tuple[str, ...]
     grants: tuple[snapshots.Grant, ...]
@@ -53,12 +45,9 @@ class Holder:
 
 @dataclass(slots=True, eq=False)
 class Order:
-    """All nodes in the order of one request's costs.
+    """The cached ranking of all nodes for one request.
 
-    Attributes
-    ----------
-    place : ndarray of int64, shape (N,)
-        1 for the worst node, N for the best; 0 is left for nodes that the fleet does not have.
+    `place` has shape (N,), with 1 for the worst node and N for the best. 0 is reserved for unknown nodes.
     """
 
     row: cost_rows.Row
@@ -68,21 +57,20 @@ class Order:
 
 @dataclass(slots=True, eq=False)
 class Answers:
-    """Decisions over one compiled fleet; the owner makes new ones when the fleet's topology changes.
+    """Implements the extender's verbs for one topology. Create a new instance when the topology changes.
 
-    Its cache changes what an answer costs, never what it is.
+    The internal cache affects only speed, never results.
 
     Attributes
     ----------
     plans : Mapping
-        Node name by pod UID: every member of a placed gang.
+        The planned node by pod UID, for all members of placed gangs.
     held : Mapping
-        What goes with a pod by its UID: everything that kube-scheduler may evict. Pods with a plan that are missing here
-        must stay.
+        The eviction unit by UID, for every pod that kube-scheduler may evict. Other planned pods must not be evicted.
     short : Container
-        Names of nodes on which other pods hold what was not free, so that a planned pod may lack CPU or memory.
+        Nodes that other pods have overcommitted, so that a planned pod may lack CPU or memory.
     wanted : callable
-        What a pod asks of our devices; None for pods that ask nothing of them.
+        Returns a pod's request for Muster's devices, or None.
     """
 
     snapshot: snapshots.Snapshot
@@ -101,7 +89,7 @@ class Answers:
         self._rule = first_fit.rule(scorings.RULES[self.score.policy.spec.pods.rule], fleet)
 
     def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
-        """Return the nodes that can take the pod."""
+        """Filter nodes for a pod: only its planned node, else nodes with enough free devices, or all if it needs none."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
             return self._only(planned, names)
@@ -111,7 +99,7 @@ class Answers:
         return self._by_devices(self.score.demand(asked), names)
 
     def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.Ranks:
-        """Return the nodes' places, best highest; all equal for a pod that asks nothing of us."""
+        """Rank the nodes for a pod, best highest. All ranks are equal for a pod without Muster's devices."""
         rows_of = self._sheet.rows(names)
         return extenders.Ranks(names, self._ranked(pod, names, rows_of), rows_of, self._sheet)
 
@@ -125,13 +113,12 @@ class Answers:
         return np.where(nodes == node_names.UNKNOWN, 0, self._order(self.score.demand(asked)).place[nodes])
 
     def preempt(self, pod: extender_messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
-        """Return the candidates that let the pod in, with those who have to go.
+        """Filter kube-scheduler's preemption candidates, and return the victim UIDs of each remaining node.
 
-        Notes
-        -----
-        A pod with a plan has its devices already: only its node is left, and no pod has to leave it unless the node is
-        short. For any other pod of ours a candidate falls whose victims are a part of a gang, or of one that must stay.
-        An essential pod gets such candidates where no other is left: it would wait for as long as the gang runs.
+        A planned pod already has its devices, so only its node remains, with victims only if that node is
+        overcommitted. For other pods, a candidate is dropped if it evicts part of a gang or a protected gang, or frees
+        too few devices. A DaemonSet or critical pod may break a gang as a last resort, since it would otherwise wait
+        until the gang ends.
         """
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
@@ -143,16 +130,16 @@ class Answers:
         return able if asked is None else self._opened(self.score.demand(asked), able, held)
 
     def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:
-        """Return who has to go from the node of a planned pod."""
+        """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
         return uids if node in self.short and self._spares_gangs(uids, self._holders({node: uids})) else ()
 
     def _holders(self, victims: Mapping[str, Sequence[str]]) -> dict[str, Holder]:
-        """Return what goes with each victim; those of which nothing is known, or that must stay, are left out."""
+        """Map each victim UID to its eviction unit, omitting unknown and protected pods."""
         holders = ((uid, self.held.get(uid)) for uids in victims.values() for uid in uids)
         return {uid: holder for uid, holder in holders if holder is not None}
 
     def _spares_gangs(self, uids: Sequence[str], held: Mapping[str, Holder]) -> bool:
-        """Return whether the victims are whole gangs, all of which may go, and pods of no gang."""
+        """Return whether the victims consist only of entire evictable gangs and pods outside any gang."""
         every = set(uids)
         return all(every.issuperset(held[uid].pods) if uid in held else uid not in self.plans for uid in every)
 
@@ -172,7 +159,7 @@ class Answers:
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
     def _by_devices(self, wanted: demands.Demand, names: Sequence[str]) -> extenders.FilterVerdict:
-        """Compare what is free on the nodes with what the pod asks."""
+        """Filter nodes by whether their free resources satisfy the demand, with a reason for each that fails."""
         nodes = self._sheet.rows(names)
         falls = np.flatnonzero((self._row(wanted).cost[nodes] >= cost_rows.INFEASIBLE) | (nodes == node_names.UNKNOWN))
         if not len(falls):
@@ -182,14 +169,14 @@ class Answers:
         return extenders.FilterVerdict(names, causes, REASONS, PASSING, self._sheet.quoted(names, nodes))
 
     def _only(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
-        """Let a pod go to its planned node and nowhere else."""
+        """Return a filter result in which only the planned node passes."""
         nodes = self._sheet.rows(names)
         reason = f"muster: the plan of the pod's gang puts it on {planned}"
         causes = np.where(self._is(planned, names, nodes), extenders.FITS, 0)
         return extenders.FilterVerdict(names, causes, (reason,), 1, self._sheet.quoted(names, nodes))
 
     def _is(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
-        """Return the planned one of some nodes, which may have left the fleet."""
+        """Return a mask over `names` that is true for the planned node, even if Muster no longer tracks that node."""
         row = self._sheet.row(planned)
         if row == node_names.UNKNOWN:
             return np.array([name == planned for name in names], dtype=np.bool_)
@@ -206,7 +193,7 @@ class Answers:
         return np.select(causes, [0, 1, 2, 3], 4)
 
     def _kept(self, wanted: demands.Demand) -> Order:
-        """Return what is kept of a request, up to date or not."""
+        """Get or create the cache entry for a request, without refreshing it."""
         order = self._orders.get(wanted.request)
         if order is None:
             if len(self._orders) >= MAX_ROWS:
@@ -216,22 +203,22 @@ class Answers:
         return order
 
     def _row(self, wanted: demands.Demand) -> cost_rows.Row:
-        """Return the up-to-date costs of a request: all that filter needs."""
+        """Refresh and return the per-node costs of a request, without ranking the nodes."""
         row = self._kept(wanted).row
         row.refresh(self._rule, self.score.tables)
         return row
 
     def _order(self, wanted: demands.Demand) -> Order:
-        """Return the up-to-date order of a request."""
+        """Return the node ranking for a request, recomputing it if the costs changed."""
         order, row = self._kept(wanted), self._row(wanted)
         if order.version != row.version:
             order.place, order.version = self._places(row, self.score.scarcity(self.snapshot, wanted)), row.version
         return order
 
     def _places(self, row: cost_rows.Row, scarcity: Ints) -> Ints:
-        """Sort the nodes by cost with the scarcity price, then tie rank, as the engine does.
+        """Return each node's rank, best highest, by cost plus scarcity price and then tie-break order, as in the engine.
 
-        `ranked` is in tie order, so a stable sort is that total order.
+        `row.ranked` is already in tie-break order, so a stable sort suffices.
         """
         tie = self.snapshot.topology.tie
         dearer = np.empty_like(scarcity)

@@ -1,7 +1,6 @@
-"""What the extender answers: from decisions to wire types, pure.
+"""The extender's result types, and their conversion to wire format.
 
-kube-scheduler may ask in a tentative cycle and ask the same again, so nothing here, and nothing behind `Decisions`,
-may change anything.
+kube-scheduler may call tentatively and repeat a call, so neither this module nor `Decisions` may have side effects.
 """
 
 import itertools
@@ -24,23 +23,23 @@ POINTS_PER_SCORE = 10
 """kube-scheduler adds an extender's score times its weight times this to the node's total, and clamps nothing."""
 
 FITS = -1
-"""Cause of a node that can take the pod."""
+"""The value in `FilterVerdict.causes` for a feasible node."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FilterVerdict:
-    """What filter decided.
+    """The result of the extender's filter verb.
 
     Attributes
     ----------
     names : sequence of str
-        In the order in which they were asked for.
+        The node names, in request order.
     causes : ndarray of int64, or None
-        For each name the sentence that says why it falls, `FITS` for one that does not; None where none falls.
+        For each node, an index into `sentences` or `FITS`. None means that all nodes fit.
     passing : int
-        From this sentence on, evicting pods could help.
+        The index of the first sentence that preemption could resolve.
     quoted : ndarray of bytes, or None
-        The names as JSON, where they are known so.
+        The names pre-encoded as JSON, if available.
     """
 
     names: Sequence[str]
@@ -51,29 +50,29 @@ class FilterVerdict:
 
     @property
     def feasible(self) -> list[str]:
-        """Return the names of those that fit, in order."""
+        """The names of the feasible nodes, in request order."""
         return list(
             self.names if self.causes is None else itertools.compress(self.names, (self.causes == FITS).tolist())
         )
 
     @property
     def failed(self) -> dict[str, str]:
-        """Return the reason by node where evicting pods could help."""
+        """The failure reason by node, for nodes where preemption could help."""
         return self._reasons(range(self.passing, len(self.sentences)))
 
     @property
     def hopeless(self) -> dict[str, str]:
-        """Return the reason by node where it could not."""
+        """The failure reason by node, for nodes where preemption could not help."""
         return self._reasons(range(self.passing))
 
     @property
     def outcome(self) -> str:
-        """Return whether ``all``, ``some`` or ``none`` of the nodes fit; ``none`` of no nodes."""
+        """Whether `all`, `some` or `none` of the nodes fit. An empty list gives `none`."""
         fitting = len(self.names) if self.causes is None else int(np.count_nonzero(self.causes == FITS))
         return "none" if not fitting else "all" if fitting == len(self.names) else "some"
 
     def encoded(self) -> bytes:
-        """Return the answer of filter."""
+        """Encode the result as a JSON filter response."""
         if self.quoted is None or self.causes is None:
             return extender_messages.encode(
                 extender_messages.ExtenderFilterResult(None, self.feasible, self.failed, self.hopeless)
@@ -88,14 +87,14 @@ class FilterVerdict:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Ranks:
-    """What prioritize decided.
+    """The result of the extender's prioritize verb.
 
     Attributes
     ----------
     places : ndarray of int64
-        For each name, higher is better, at least 0; different nodes that differ at all differ in it.
+        Each node's rank, at least 0. Higher is better, and only equivalent nodes share a rank.
     rows : ndarray of int64, or None
-        For each name the node's row of `known`, which has it as JSON.
+        Each node's row in `known`, which holds its pre-encoded JSON.
     """
 
     names: Sequence[str]
@@ -104,7 +103,7 @@ class Ranks:
     known: node_names.NodeAnswers | None = None
 
     def encoded(self, between: int) -> bytes:
-        """Return the answer of prioritize; `between` is the score from one place to the next."""
+        """Encode a JSON prioritize response, in which each node's score is its rank times `between`."""
         if self.rows is None or self.known is None:
             scores = (self.places * between).tolist()
             return extender_messages.encode(
@@ -114,16 +113,16 @@ class Ranks:
 
 
 class Decisions(Protocol):
-    """Who decides. Every method is read-only and idempotent, and raises `wire.BadRequest` for a pod that it can't read."""
+    """The logic behind the extender. All methods are read-only, and raise `BadRequest` for a malformed pod."""
 
     def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> FilterVerdict:
         """Return which nodes can take the pod."""
 
     def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> Ranks:
-        """Return how good the nodes are."""
+        """Rank the nodes for the pod."""
 
     def preempt(self, pod: extender_messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
-        """Return those candidate nodes on which evicting victims (UIDs) lets the pod in, with those who have to go."""
+        """Return the candidate nodes where preemption lets the pod fit, each with the UIDs of the pods to evict."""
 
 
 def step(weight: int) -> int:
@@ -136,22 +135,22 @@ def step(weight: int) -> int:
 
 
 def filtered(decisions: Decisions, asked: extender_messages.ExtenderArgs) -> FilterVerdict:
-    """Answer filter."""
+    """Handle a filter request."""
     return decisions.filter(asked.pod, asked.node_names or ())
 
 
 def prioritized(decisions: Decisions, asked: extender_messages.ExtenderArgs, weight: int) -> bytes:
-    """Answer prioritize, encoded."""
+    """Handle a prioritize request, and return the JSON response with scores scaled for the extender's `weight`."""
     return decisions.ranks(asked.pod, asked.node_names or ()).encoded(step(weight))
 
 
 def preempted(
     decisions: Decisions, asked: extender_messages.ExtenderPreemptionArgs
 ) -> extender_messages.ExtenderPreemptionResult:
-    """Answer preempt: the candidates that help, with those of their victims who have to go.
+    """Handle a preempt request: return the useful candidate nodes, each with its required victims.
 
-    kube-scheduler takes no candidate without victims. From 1.38 on it offers some, to which extenders may add victims:
-    these are left as they came, for the next extender.
+    kube-scheduler rejects candidates without victims. From 1.38 on, it offers some for extenders to add victims to, and
+    these are passed on unchanged to the next extender.
     """
     candidates = extender_messages.candidates(asked)
     victims = {name: [pod.uid for pod in node_victims.pods or ()] for name, node_victims in candidates.items()}

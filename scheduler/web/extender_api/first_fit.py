@@ -19,11 +19,9 @@ Ints = NDArray[np.int64]
 
 
 def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
-    """Return a pod rule that prices only the devices which first fit will give, instead of the best ones.
+    """Wrap a node scoring rule to price the GPUs that kube-scheduler's first-fit allocator picks, not the best ones.
 
-    Notes
-    -----
-    Of whole GPUs only the ring between them depends on which are taken; of a shared GPU, everything.
+    For whole GPUs the choice affects only the ring bandwidth. For a GPU share it affects all costs.
     """
     orders = tuple(listed(shape.machine) for shape in fleet.shapes)
 
@@ -36,24 +34,21 @@ def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
 
 
 def listed(machine: nodes.NodeTopology) -> tuple[int, ...]:
-    """Return the GPUs of a machine in the order of its slices: those that could be cut into partitions last."""
+    """Return a node's GPU indices in ResourceSlice order, with MIG-enabled GPUs last."""
     return tuple(sorted(device_order.first_fit(machine), key=lambda gpu: machine.gpus[gpu].mig_enabled))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FirstFitRings(rings.Rings):
-    """Ring bandwidth of the GPUs that first fit will give, beside the best ring that the fleet has.
+    """A ring bandwidth table that evaluates the GPUs chosen by first fit, instead of the best free ones.
 
-    Attributes
-    ----------
-    orders : tuple
-        For each shape its GPUs in the allocator's order.
+    `orders` holds, for each machine shape, its GPU indices in the allocator's order.
     """
 
     orders: tuple[tuple[int, ...], ...]
 
     def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return the ring of the GPUs to come on each of `nodes`, MB/s."""
+        """Return, for each of `nodes`, the ring bandwidth in MB/s of the GPUs that first fit would allocate."""
         masks = given(s, wanted, nodes, self.orders)
         return rings.Rings.speed(self, replace(s, free_mask=_put(s.free_mask, nodes, masks)), wanted, nodes)
 
@@ -65,11 +60,9 @@ def _rings(best: rings.Rings, orders: tuple[tuple[int, ...], ...]) -> FirstFitRi
 def given(
     s: snapshots.Snapshot, w: demands.Demand, nodes: Ints, orders: Sequence[tuple[int, ...]]
 ) -> NDArray[np.uint32]:
-    """Return the mask of GPUs that a pod will get on each of `nodes`, all of which can take it.
+    """Return the bitmask of GPUs that first fit would allocate on each of `nodes`, which must all be feasible.
 
-    Notes
-    -----
-    Pods without GPUs keep their mask. So do partitions, which the price of a GPU's slices orders already.
+    CPU-only and MIG requests get their eligibility mask unchanged, since slice prices already rank partitions.
     """
     match w.kind:
         case requests.RequestKind.WHOLE:
@@ -87,7 +80,7 @@ def given(
 
 
 def _put(masks: NDArray[np.uint32], nodes: Ints, new: NDArray[np.uint32]) -> NDArray[np.uint32]:
-    """Return a copy of the fleet's masks with those of some nodes exchanged."""
+    """Return a copy of `masks` with the entries at `nodes` replaced by `new`."""
     changed = masks.copy()
     changed[nodes] = new
     return changed

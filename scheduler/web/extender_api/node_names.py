@@ -1,6 +1,6 @@
-"""The names of a fleet's nodes as JSON, encoded once: an answer about 5,000 nodes is put together from pieces.
+"""Pre-encoded JSON fragments of node names, from which responses about thousands of nodes are assembled quickly.
 
-What is made of the pieces decodes to the same as the types of `wire`; tests hold one against the other.
+Tests check that the result is equivalent to encoding the types in `extender_messages`.
 """
 
 import itertools
@@ -16,18 +16,12 @@ Ints = NDArray[np.int64]
 Objects = NDArray[np.object_]
 
 UNKNOWN = -1
-"""Row of a node that the fleet does not have."""
+"""The row of a node that is not in the topology."""
 
 
 @dataclass(slots=True, eq=False)
 class NodeAnswers:
-    """Pieces of answers by row of the node.
-
-    Attributes
-    ----------
-    names : sequence of str
-        Of all nodes of the fleet.
-    """
+    """An index of all node names, with each node's pre-encoded JSON fragments for extender responses."""
 
     names: Sequence[str]
     _index: dict[str, int] = field(init=False)
@@ -38,26 +32,26 @@ class NodeAnswers:
     def __post_init__(self) -> None:
         self._index = {name: row for row, name in enumerate(_together(self.names))}
         quoted = list(map(extender_messages.encode, self.names))
-        self._quoted = _objects([*quoted, b""])  # the last is what `UNKNOWN` finds
+        self._quoted = _objects([*quoted, b""])  # the extra last entry is for `UNKNOWN` (-1)
         self._hosts = _objects([*map(_host, quoted), b""])
 
     def row(self, name: str) -> int:
-        """Return the row of a node."""
+        """Return a node's row index, or `UNKNOWN`."""
         return self._index.get(name, UNKNOWN)
 
     def rows(self, names: Sequence[str]) -> Ints:
-        """Return the rows of nodes."""
+        """Return each node's row index, or `UNKNOWN`."""
         return np.fromiter(map(self._index.get, names, itertools.repeat(UNKNOWN)), np.int64, len(names))
 
     def quoted(self, names: Sequence[str], rows: Ints) -> Objects:
-        """Return names as JSON."""
+        """Return each name as an encoded JSON string, from the cache unless its row is `UNKNOWN`."""
         quoted = self._quoted[rows]
         for place in np.flatnonzero(rows == UNKNOWN).tolist():
             quoted[place] = extender_messages.encode(names[place])
         return quoted
 
     def priorities(self, names: Sequence[str], rows: Ints, places: Ints, step: int) -> bytes:
-        """Encode the answer of prioritize: a score of `step` for each place; places are at most the number of nodes."""
+        """Encode a prioritize response with the scores `step * places`. No rank may exceed the number of nodes."""
         if not len(rows):
             return b"[]"
         pieces = np.empty(2 * len(rows), dtype=np.object_)
@@ -71,7 +65,7 @@ class NodeAnswers:
         return b"".join(encoded)
 
     def _numbers(self, step: int) -> Objects:
-        """Return the ends of entries by place."""
+        """Return the cached JSON fragments that end a prioritize entry (score and closing brace), indexed by rank."""
         scores = self._scores.get(step)
         if scores is None:
             scores = self._scores[step] = _objects([b"%d}" % (step * place) for place in range(len(self.names) + 1)])
@@ -81,24 +75,24 @@ class NodeAnswers:
 def filtered(
     feasible: Objects, failed: Iterable[tuple[str, Objects]], hopeless: Iterable[tuple[str, Objects]]
 ) -> bytes:
-    """Encode the answer of filter from names as JSON: those that fit, and by sentence those that do not."""
+    """Encode a filter response from JSON-encoded names: the feasible nodes, and the others grouped by reason."""
     parts = (b",".join(feasible.tolist()), _reasons(failed), _reasons(hopeless))
     return b'{"Nodes":null,"NodeNames":[%b],"FailedNodes":{%b},"FailedAndUnresolvableNodes":{%b},"Error":""}' % parts
 
 
 def _reasons(groups: Iterable[tuple[str, Objects]]) -> bytes:
-    """Return the members of a map of one sentence by name."""
+    """Encode (reason, node names) groups as the "name":"reason" members of a JSON object, without braces."""
     ends = ((b":" + extender_messages.encode(sentence), names.tolist()) for sentence, names in groups)
     return b",".join((end + b",").join(names) + end for end, names in ends if names)
 
 
 def _together(names: Sequence[str]) -> list[str]:
-    """Return copies that lie side by side: of names all over the heap, each look-up waits for the memory (0.4 ms of 5,000)."""
+    """Copy the strings so that they are adjacent in memory. Cache misses otherwise cost 0.4 ms per 5,000 lookups."""
     return [name.encode().decode() for name in names]
 
 
 def _host(quoted: bytes) -> bytes:
-    """Return the beginning of an entry of prioritize, with the comma after the one before."""
+    """Return the JSON fragment that starts a node's prioritize entry, including the leading comma."""
     return b',{"Host":%b,"Score":' % quoted
 
 

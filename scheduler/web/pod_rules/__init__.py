@@ -1,1 +1,1 @@
-"""Rules for single pods that the webhook applies: what their annotations need, and what their resources become."""
+"""Validations and mutations that the webhook applies to individual pods."""

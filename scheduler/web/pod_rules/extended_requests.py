@@ -1,6 +1,6 @@
-"""What a pod asks of our devices through an extended resource of its containers.
+"""Compute a pod's GPU request from the extended resources of its containers.
 
-Pods with claims are known by their claims, which a request to the extender does not carry.
+Claims are handled elsewhere, because an extender request does not include them.
 """
 
 from collections.abc import Iterable
@@ -9,21 +9,14 @@ from scheduler.common.http import extender_messages
 from scheduler.model import node_admission, quantities, requests
 
 MOST = 1 << 60
-"""Quantities above this are cut to it: more than any node has, and no overflow in 64-bit arrays."""
+"""The cap on quantities: more than any node has, yet safe from overflow in 64-bit arrays."""
 
 
 def from_containers(pod: extender_messages.Pod, resource: str) -> requests.PodRequest | None:
-    """Return the request of a pod for GPUs named `resource`, None where it asks for none.
+    """Return a pod's effective GPU, CPU and memory request, or None if it does not request `resource`.
 
-    Notes
-    -----
-    The sum over containers with sidecars, or an init container with the sidecars before it where that is more, as
-    Kubernetes counts.
-
-    Raises
-    ------
-    BadRequest
-        A quantity that is none, negative, or a fraction of a GPU.
+    Init containers and sidecars count as in Kubernetes. Raises `BadRequest` for an invalid or negative quantity, or a
+    fractional GPU count.
     """
     gpus = _wanted(pod, resource)
     if gpus == 0:
@@ -35,7 +28,7 @@ def from_containers(pod: extender_messages.Pod, resource: str) -> requests.PodRe
         cpu_milli=_wanted(pod, "cpu"),
         memory_mib=memory_mib,
         gpus=min(gpus // 1000, 1 << 20),
-        nodes=node_admission.EVERYWHERE,  # kube-scheduler has been through selectors and taints before it asks
+        nodes=node_admission.EVERYWHERE,  # kube-scheduler has already checked selectors and taints
     )
 
 

@@ -1,4 +1,4 @@
-"""Pods that are created with the place that an earlier one had: restored from a backup, or copied from a running pod."""
+"""Strip an earlier placement from new pods that were restored from a backup or copied from a running pod."""
 
 from collections.abc import Iterable, Iterator
 
@@ -14,11 +14,11 @@ PLANNED = (
     names.PLANNED_GROUP,
     names.TERM,
 )
-"""The stamp too: that of another cluster says nothing about the leaders of this one."""
+"""The annotations that a plan writes. They include the leader's term, which may come from another cluster."""
 
 
 def without(pod: JsonObject) -> JsonObject:
-    """Return a pod without the node and the devices that a plan gave it; as it is, if it never had a plan."""
+    """Return the pod without the annotations and node affinity pin of an earlier plan, if it has any."""
     annotations = pod["metadata"].get("annotations") or {}
     if not any(key in annotations for key in PLANNED):
         return pod
@@ -30,13 +30,13 @@ def without(pod: JsonObject) -> JsonObject:
     nodes = affinity.get("nodeAffinity") or {}
     terms = list(_unpinned((nodes.get(REQUIRED) or {}).get("nodeSelectorTerms") or ()))
     others = {key: value for key, value in nodes.items() if key != REQUIRED}
-    # If all terms are empty, only the plan has made them; the API server would have them match no node.
+    # If all terms are now empty, the plan created them. Drop them, because empty terms match no node.
     nodes = others | ({REQUIRED: {"nodeSelectorTerms": terms}} if any(terms) else {})
     return {**pod, "spec": {**spec, "affinity": {**affinity, "nodeAffinity": nodes}}}
 
 
 def _unpinned(terms: Iterable[JsonObject]) -> Iterator[JsonObject]:
-    """Yield terms without the last field that names a node: the plan has added it to each."""
+    """Yield each node selector term without the trailing `metadata.name` requirement that a plan appended."""
     for term in terms:
         fields = list(term.get("matchFields") or ())
         if fields and (fields[-1].get("key"), fields[-1].get("operator")) == ("metadata.name", "In"):

@@ -1,4 +1,4 @@
-"""Annotations that ask for a place, on pods that ask for no devices: Muster places none of these, so they do nothing."""
+"""Detect placement annotations on pods without devices. Muster does not place such pods, so they have no effect."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -21,7 +21,7 @@ def faults(annotations: Mapping[str, str], where: str) -> tuple[bad_input.BadInp
 
 
 def may_have_devices(annotations: Mapping[str, str], spec: Mapping[str, Any]) -> bool:
-    """Return whether a pod without claims on our devices may have some all the same, or belong to pods that have."""
+    """Return whether a pod without Muster claims names a gang or has extended resources, and so may involve devices."""
     if names.GANG_NAME in annotations:
         return True
     limits = ((container.get("resources") or {}).get("limits") or {} for container in spec.get("containers") or ())

@@ -1,7 +1,7 @@
-"""What LimitRanges say of extended resources that become claims.
+"""Enforce LimitRanges on extended resources that the webhook converts to claims.
 
-LimitRanger of kube-apiserver checks a pod after all webhooks. It knows no claims, and refuses a pod that lacks a resource with a
-maximum. So the pod keeps the amount 0, and what it asked for is checked here.
+The LimitRanger admission plugin validates after all mutating webhooks. It ignores claims, and rejects a pod that omits
+a resource with a maximum. So the pod keeps the resource with the amount 0, and its original request is checked here.
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,16 +15,11 @@ LIMITS = "default", "defaultRequest", "max", "min", "maxLimitRequestRatio"
 
 
 class Forbidden(ValueError):
-    """A pod that a LimitRange does not allow, or one that LimitRanger would refuse whatever it asks for."""
+    """The pod exceeds a LimitRange, or the LimitRange cannot be satisfied once the resource becomes a claim."""
 
 
 def named(ranges: Iterable[JsonObject], pod: admission_review.Pod, resources: Iterable[str]) -> frozenset[str]:
-    """Return those of some extended resources that the LimitRanges of a namespace name.
-
-    Raises
-    ------
-    Forbidden
-    """
+    """Check a pod against LimitRanges, and return the subset of `resources` that they mention. Raises `Forbidden`."""
     limited = set()
     for item in ranges:
         where = f"LimitRange {item['metadata']['name']}"
@@ -37,7 +32,7 @@ def named(ranges: Iterable[JsonObject], pod: admission_review.Pod, resources: It
 
 
 def _check(limit: JsonObject, where: str, pod: admission_review.Pod, resource: str) -> None:
-    """Refuse a pod that asks for more than a maximum; a minimum holds for no pod with claims."""
+    """Raise `Forbidden` if the pod exceeds `max`, or if the limit has a `min` or ratio, which claims cannot satisfy."""
     for field in ("min", "maxLimitRequestRatio"):
         if quantities.milli((limit.get(field) or {}).get(resource, 0)) > 0:
             raise Forbidden(
@@ -53,7 +48,7 @@ def _check(limit: JsonObject, where: str, pod: admission_review.Pod, resource: s
 
 
 def _amounts(kind: str, pod: admission_review.Pod, resource: str) -> Iterator[int]:
-    """Yield what each container asks for, or the whole pod, in thousandths."""
+    """Yield the request for `resource` in thousandths: per container or for the whole pod, by the limit's `kind`."""
     containers, initial = pod.spec.containers or (), pod.spec.init_containers or ()
     if kind == "Pod":
         yield extended_requests.total(pod.metadata.name, containers, initial, resource)

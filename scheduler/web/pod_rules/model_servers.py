@@ -1,7 +1,7 @@
-"""Model servers that have several nodes, and a Deployment for the first of them and one for the others.
+"""Group the head and worker pods of a multi-node KServe model server into a gang.
 
-KServe makes them so for an InferenceService with a `workerSpec`. Only an environment variable of their containers tells how
-many pods there are, so the pods get the annotations that make a gang of them.
+For an InferenceService with a `workerSpec`, KServe creates separate head and worker Deployments. The pod count appears
+only in an environment variable, so the webhook copies it into gang annotations.
 """
 
 import re
@@ -10,13 +10,13 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 
 SERVICE, GENERATION = "serving.kserve.io/inferenceservice", "isvc.generation"
-"""Labels of the pods. Those of an update are a server of their own, and run beside the former ones for a while."""
+"""Pod labels that identify a server. Each generation is its own gang, because old and new overlap in an update."""
 
 NODES = "RAY_NODE_COUNT"
 
 
 def gang(pod: JsonObject) -> dict[str, str]:
-    """Return the annotations that a pod lacks to be of one gang with the rest of its server; none for any other pod."""
+    """Return the gang name and size annotations to add to a multi-node KServe pod, or {} for any other pod."""
     labels, notes = (pod["metadata"].get(field) or {} for field in ("labels", "annotations"))
     if SERVICE not in labels or GENERATION not in labels or names.GANG_NAME in {**labels, **notes}:
         return {}

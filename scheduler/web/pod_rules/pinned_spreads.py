@@ -1,8 +1,8 @@
-"""Topology spreads that kube-scheduler has to understand although the pod is pinned to the node of its plan.
+"""Keep topology spread constraints with `minDomains` satisfiable after a pod is pinned to its planned node.
 
-A plan pins a pod by node affinity. kube-scheduler then finds one domain for it. A rule with `minDomains` wants more, and
-without them refuses every domain that has `maxSkew` pods already. A rule that ignores node affinity compares all domains, which
-is the same for a pod that names no nodes itself.
+The pin is a node affinity, so kube-scheduler sees only one eligible domain. With fewer than `minDomains`, it rejects
+any domain that already has `maxSkew` pods. `nodeAffinityPolicy: Ignore` makes it count all domains, which is equivalent
+for a pod with no node constraints of its own.
 """
 
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from scheduler.model import names
 
 
 def to_ignore(spec: JsonObject) -> Iterator[int]:
-    """Yield the places of the rules that have to ignore node affinity, in a pod as it is created."""
+    """Yield the indices of a new pod's topology spread constraints that need `nodeAffinityPolicy: Ignore`."""
     required = ((spec.get("affinity") or {}).get("nodeAffinity") or {}).get(
         "requiredDuringSchedulingIgnoredDuringExecution"
     )
@@ -21,7 +21,7 @@ def to_ignore(spec: JsonObject) -> Iterator[int]:
         or required
         or any(gate["name"] != names.GATE for gate in spec.get("schedulingGates") or ())
     ):
-        return  # whoever has put the other gate may still name nodes
+        return  # the owner of another gate may still add node constraints
     for index, rule in enumerate(spec.get("topologySpreadConstraints") or ()):
         binds = (rule.get("whenUnsatisfiable") or "DoNotSchedule") == "DoNotSchedule"
         if binds and int(rule.get("minDomains") or 1) > 1 and rule.get("nodeAffinityPolicy") is None:
