@@ -1,1 +1,1 @@
-"""What concerns a whole installation: whether its parts reach each other, and how it leaves a cluster."""
+"""Tools for a whole installation: health checks, uninstallation, packaged manifests and SBOMs."""

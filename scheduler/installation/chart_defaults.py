@@ -1,4 +1,4 @@
-"""What the chart does with its default values, for those who have not installed it yet. A test compares this with the chart."""
+"""The Helm chart's default behavior, for the installation preview. A test compares this with the chart."""
 
 from collections.abc import Mapping
 
@@ -26,13 +26,13 @@ WEBHOOKS = {
     "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
     "documents.muster.dev": "checks Muster's own custom resources, such as a ScoringPolicy",
 }
-"""All have the failure policy Ignore."""
+"""A description of each webhook. All have the failure policy Ignore."""
 
 DEFINITIONS = sorted([f"{names.PLURAL}.{names.GROUP}", *(each.name for each in registry.RESOURCES.values())])
 """The CRDs. They stay when the chart is uninstalled."""
 
 NEVER_GATED = "kube-system"
-"""Muster's own namespace is left out too."""
+"""The webhook skips this namespace and Muster's own."""
 
 
 def runs_driver(labels: Mapping[str, str]) -> bool:

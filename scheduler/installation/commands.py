@@ -22,9 +22,9 @@ with lazy_imports.deferred():
 
 MARKS = {"ok": "ok  ", "warn": "warn", "fail": "FAIL"}
 SUCCESSION_S = 20.0
-"""A leader that ended without a word is followed after 15 s."""
+"""How long to wait for a leader. A crashed leader is replaced after 15 s."""
 EXTENDER_PORT = 9443
-"""Of Muster's Service."""
+"""The extender's port on Muster's Service."""
 
 
 _kubeconfig = click.option(
@@ -36,7 +36,7 @@ _service = click.option("--service", default="muster-scheduler", show_default=Tr
 
 
 def _asked(kubeconfig: str, question: Callable[[client.Client], Coroutine[Any, Any, None]]) -> None:
-    """Ask an API server something."""
+    """Connect to the API server, and run the coroutine function `question` with the client."""
 
     async def ask() -> None:
         async with await client.Client.connect(Path(kubeconfig) if kubeconfig else None) as api:

@@ -1,4 +1,4 @@
-"""Whether the parts of an installation reach each other, and who has the nodes and devices. Writes nothing."""
+"""Read-only checks of the connectivity between Muster's components, and of node and device ownership."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ WEBHOOKS = paths.ADMISSION, "mutatingwebhookconfigurations"
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """Where the parts are, and how long one replica may take to follow another as the leader."""
+    """The location of an installation's objects. `succession_s` is how long to wait for a leader to be elected."""
 
     api: client.Client
     namespace: str
@@ -35,17 +35,17 @@ class Installation:
 
 @dataclass(frozen=True, slots=True)
 class Extender:
-    """Where a kube-scheduler asks Muster, and the folder of what it shows: `ca.crt`, `client.crt` and `client.key`."""
+    """The extender's URL, and a directory with kube-scheduler's `ca.crt`, `client.crt` and `client.key`."""
 
     url: str
     certificates: Path
 
 
 async def reach(extender: Extender) -> Finding:
-    """Call the extender with kube-scheduler's certificate: kube-scheduler itself goes on without a word if it can't."""
+    """Probe the extender with kube-scheduler's client certificate. kube-scheduler itself ignores failures silently."""
     try:
         context = ssl.create_default_context(cafile=extender.certificates / "ca.crt")
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # kube-scheduler takes authorities without key identifiers
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # kube-scheduler accepts CAs without key identifiers
         context.load_cert_chain(extender.certificates / "client.crt", extender.certificates / "client.key")
         timeout = aiohttp.ClientTimeout(total=ANSWER_S)
         async with (
@@ -62,7 +62,7 @@ async def reach(extender: Extender) -> Finding:
 
 
 async def examine(installation: Installation, now: datetime.datetime) -> AsyncIterator[Finding]:
-    """Try each connection in turn; one that can't be tried is a finding as well."""
+    """Check the leader, CRDs, webhook, namespaces, configuration, driver and ownership. Request errors are findings too."""
     api = installation.api
     for subject, check in CHECKS:
         try:
@@ -95,7 +95,7 @@ def unanswered(subject: str, error: Exception, api: client.Client) -> Finding:
 
 
 async def _leader(installation: Installation, now: datetime.datetime) -> Finding:
-    """Look for a replica that plans; after an upgrade there is none for a moment."""
+    """Check that the Lease has a live holder, retrying for `succession_s` because upgrades briefly leave none."""
     end = time.monotonic() + installation.succession_s
     while True:
         finding = await _lease(installation, now)
@@ -120,7 +120,7 @@ async def _lease(installation: Installation, now: datetime.datetime) -> Finding:
 
 
 async def _records(installation: Installation, _now: datetime.datetime) -> Finding:
-    """Look for the kind of Muster's records."""
+    """Check that the GangPlacement CRD is installed, and count its objects."""
     try:
         items, _ = await installation.api.projected(paths.of(names.API_VERSION, names.PLURAL), lambda _: True)
     except errors.NotFound:
@@ -129,7 +129,7 @@ async def _records(installation: Installation, _now: datetime.datetime) -> Findi
 
 
 async def _webhook(installation: Installation, _now: datetime.datetime) -> Finding:
-    """Look for what gates the pods, and whether the API server reaches it."""
+    """Check that the pod webhook is configured, has a CA bundle, and is reachable from the API server."""
     try:
         configuration = await installation.api.get(paths.of(*WEBHOOKS, name=installation.service))
     except errors.NotFound:
@@ -142,7 +142,7 @@ async def _webhook(installation: Installation, _now: datetime.datetime) -> Findi
     if untrusted:
         remedy = "wait a minute if Muster generates its certificates; otherwise see docs/reference/installation.md"
         return Finding("gate", "fail", f"the API server does not trust {', '.join(untrusted)}", remedy)
-    # The API server calls webhooks by the same way as it forwards this request.
+    # The service proxy uses the same network path as webhook calls.
     port = f"https:{installation.service}:webhook"
     try:
         await installation.api.request("GET", paths.of("v1", "services", installation.namespace, port, "proxy/readyz"))
@@ -160,7 +160,7 @@ async def _managed(api: client.Client) -> list[str]:
 
 
 async def _namespaces(installation: Installation, _now: datetime.datetime) -> Finding:
-    """Look for namespaces whose gangs Muster places."""
+    """Report the managed namespaces, or warn if there are none."""
     managed = await _managed(installation.api)
     if not managed:
         remedy = f"kubectl label namespace NAMESPACE {names.MANAGED}=true"

@@ -1,4 +1,4 @@
-"""What keeps other allocators off Muster's devices, and which other schedulers the cluster has. Only reads."""
+"""Read the taint rules and admission policy that protect Muster's devices, and detect other schedulers."""
 
 import contextlib
 from collections import Counter
@@ -22,7 +22,7 @@ SCHEDULERS_BY_GROUP = {
 """API groups of CRDs that come with a scheduler, with its `schedulerName`."""
 
 IGNORE_TAINTS = {"volcano": "Volcano 1.15", "kai-scheduler": "KAI 0.17", "runai-scheduler": "KAI 0.17"}
-"""Schedulers that are known to allocate tainted devices, with the release of which that is known."""
+"""Schedulers that ignore device taints, each with the release in which this was observed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ class Rules:
     selectors: frozenset[tuple[str, str, str]] = frozenset()
 
     def cover(self, driver: str, pool: str = "", device: str = "") -> bool:
-        """Return whether a rule taints a device; without a device all of the pool, without a pool all of the driver."""
+        """Return whether a rule taints a device. An empty `device` means the whole pool, an empty `pool` the whole driver."""
         return any((d, p, n) in self.selectors for d in (driver, "") for p in (pool, "") for n in (device, ""))
 
     def unowned(self, part: node_owners.Slice) -> int:
@@ -51,7 +51,7 @@ class Rules:
 
 @dataclass(frozen=True, slots=True)
 class Protection:
-    """The rules, whether the admission policy is in force, and the other schedulers with their pods that have claims."""
+    """The ownership taint rules, whether the admission policy is enforced, and other schedulers' pod counts."""
 
     rules: Rules = field(default_factory=Rules)
     policy: bool = False
@@ -59,7 +59,7 @@ class Protection:
 
 
 async def read(api: client.Client) -> Protection:
-    """Return the protection that is in force."""
+    """Read the ownership DeviceTaintRules, the admission policy and the other schedulers from the API server."""
     return Protection(await rules(api), await _policy(api), await other_schedulers(api))
 
 
@@ -73,7 +73,10 @@ async def rules(api: client.Client) -> Rules:
 
 
 def _selector(item: JsonObject) -> tuple[str, str, str] | None:
-    """Project an ownership rule. One that selects by class or expression too is not counted on, as in the scheduler."""
+    """Return (driver, pool, device) for an ownership DeviceTaintRule, or None for any other rule.
+
+    As in the scheduler, rules that also select by class or expression are ignored.
+    """
     taint, selector = item["spec"]["taint"], item["spec"].get("deviceSelector")
     if taint["key"] != names.OWNED or taint.get("effect") not in ("NoSchedule", "NoExecute"):
         return None
@@ -94,7 +97,7 @@ async def _policy(api: client.Client) -> bool:
 
 
 async def api_groups(api: client.Client) -> dict[str, set[str]]:
-    """Return the API groups of the server with their versions, which every user may ask for."""
+    """Return the served versions of each API group, from discovery, which needs no special permission."""
     groups = (await api.get("/apis"))["groups"]
     return {group["name"]: {version["version"] for version in group["versions"]} for group in groups}
 

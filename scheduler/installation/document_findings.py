@@ -1,4 +1,4 @@
-"""Whether the documents that administrators have applied are the ones in force."""
+"""Check that the scheduler has accepted its configuration files and muster.dev custom resources."""
 
 from collections.abc import AsyncIterator
 
@@ -11,7 +11,7 @@ SUBJECT = "documents"
 
 
 async def examine(api: client.Client, namespace: str) -> AsyncIterator[Finding]:
-    """Yield a finding for each refused document and for missing CRDs, or one that counts those in force."""
+    """Yield findings for rejected configuration files or custom resources and for missing CRDs, or an accepted count."""
     verdicts, missing = [], []
     for resource in registry.RESOURCES.values():
         listed = await errors.ignore_not_found(api.list(resource.path()))

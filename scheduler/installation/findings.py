@@ -1,4 +1,4 @@
-"""What `doctor` reports: one finding for each thing that it checks."""
+"""The result type of the `doctor` checks."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -7,15 +7,15 @@ from typing import Literal
 from scheduler.model import reasons
 
 NAMED = 4
-"""Names that a finding lists before it counts the others."""
+"""The maximum number of names listed in a finding."""
 
 Verdict = Literal["ok", "warn", "fail"]
-"""`warn` for what may be intended."""
+"""`warn` is for conditions that may be intentional."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that was checked. `remedy` says what helps; where all is well it is "" or the next step."""
+    """The result of one `doctor` check. `remedy` is the fix or, for a passing check, an optional next step."""
 
     subject: str
     verdict: Verdict
@@ -24,5 +24,5 @@ class Finding:
 
 
 def some(names: Iterable[str]) -> str:
-    """Return the first of some names in order, and count the others."""
+    """Join the first `NAMED` names in sorted order, followed by a count of the rest."""
     return reasons.some(sorted(names), NAMED)

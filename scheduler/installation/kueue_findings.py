@@ -19,7 +19,7 @@ REMEDY = "merge deploy/kueue/configuration.yaml into Kueue's configuration: docs
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """What matters of Kueue's: whether it places pods by topology, and the name under which it counts each DeviceClass."""
+    """The relevant Kueue settings: whether topology-aware scheduling is on, and each DeviceClass's quota resource."""
 
     by_topology: bool
     counted_as: Mapping[str, str]
@@ -37,7 +37,7 @@ async def examine(api: client.Client, namespace: str) -> list[Finding]:
         schedulers = await _pods(api, "muster-scheduler", namespace)
     except errors.FAILED as error:
         if not (isinstance(error, errors.ApiError) and error.status == 403):
-            return []  # Kueue is only partly installed, or other findings say that the API server fails
+            return []  # Kueue is partly installed, or other checks report the API failure
         remedy = "ask for the permission to list clusterqueues, resourceflavors and pods"
         return [Finding("kueue", "warn", f"its queues were not checked: {error}", remedy)]
     pairs = (pair.partition("=") for pod in schedulers for pair in _option(pod, "--extended-resources"))
@@ -58,7 +58,7 @@ def _findings(
 
 
 def _finding(resource: str, with_topology: set[str], device_class: str, kueue: Configuration | None) -> Finding:
-    """Evaluate the queues of one resource; `device_class` is "" while the resource stays on pods."""
+    """Check that Kueue can admit and count a resource once it becomes claims. `device_class` is "" if it does not yet."""
     blocked = bool(with_topology) and (kueue is None or kueue.by_topology)
     counted_as = kueue.counted_as if kueue else {}
     mapped = counted_as.get(device_class) == resource if device_class else resource in counted_as.values()
@@ -75,7 +75,7 @@ def _finding(resource: str, with_topology: set[str], device_class: str, kueue: C
 
 
 async def _configuration(api: client.Client) -> Configuration | None:
-    """Read it from the arguments of Kueue's pod and from the ConfigMap that this mounts; None where that fails."""
+    """Read Kueue's settings from its pod's arguments and mounted ConfigMap, or return None on failure."""
     try:
         for pod in await _pods(api, "kueue"):
             for volume in (volume for volume in pod["spec"].get("volumes") or () if "configMap" in volume):

@@ -1,4 +1,4 @@
-"""The chart, the manifests and the examples, which every installation of the package brings."""
+"""Access to the Helm chart, manifests and examples that ship with the Python package."""
 
 from __future__ import annotations
 
@@ -14,19 +14,13 @@ class NotEmpty(Exception):
 
 
 def source() -> Path:
-    """Return where they are: in the package, or beside it in a checkout."""
+    """Return the `deploy` directory, from the installed package or else the source checkout."""
     packed = HERE / "deploy"
     return packed if packed.is_dir() else HERE.parents[1] / "deploy"
 
 
 def write(folder: Path) -> None:
-    """Copy them into a folder, which is made if it is missing.
-
-    Raises
-    ------
-    NotEmpty
-    OSError
-    """
+    """Copy the chart, manifests and examples into a new or empty directory. Raises `NotEmpty` or `OSError`."""
     if folder.exists() and any(folder.iterdir()):
         raise NotEmpty(f"{folder} is not empty; name a new folder")
     for part in PARTS:

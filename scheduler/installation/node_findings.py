@@ -13,7 +13,7 @@ from scheduler.model.resource_slices import vendors
 DRIVER_PODS = "app.kubernetes.io/name=muster-dra-driver"
 
 STARTING_S = 60.0
-"""A driver that has just become ready may not have published its slices or its Event yet."""
+"""The grace period for a newly ready driver to publish its ResourceSlices or its Event."""
 
 MANUAL = "docs/reference/ownership.md"
 
@@ -30,9 +30,9 @@ class DriverPod:
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """All nodes, and the driver's pods by node.
+    """All nodes, and the driver's ready pods by node.
 
-    `reported` has the message of the Event `StandingBy` for nodes where only the driver itself knows of another owner.
+    `reported` has the message of the `StandingBy` Event for nodes where only the driver can detect another GPU owner.
     `unready` counts the driver's pods that are not ready.
     """
 
@@ -47,11 +47,11 @@ class Nodes:
 
 
 async def read(api: client.Client, namespace: str) -> Nodes:
-    """Return the nodes of a cluster that has Muster in a namespace."""
+    """Read all nodes with their GPU owners, and the state of Muster's driver pods in `namespace`."""
     path = paths.of("v1", "pods", namespace)
     listed, _ = await api.projected(path, lambda item: _driver_pod(item) or False, labelSelector=DRIVER_PODS)
     pods = [pod for pod in listed if isinstance(pod, DriverPod)]
-    drivers = {pod.node: pod for pod in sorted(pods, key=lambda pod: -pod.created)}  # of two in an upgrade, the older
+    drivers = {pod.node: pod for pod in sorted(pods, key=lambda pod: -pod.created)}  # the oldest pod wins
     nodes = await node_owners.survey(api, lambda node: node.name in drivers and not node.published)
     unexplained = {node.name for node in Nodes(nodes, drivers, {}).idle() if not node.others}
     events = await _last_events(api) if unexplained else {}
@@ -74,7 +74,7 @@ def _driver_pod(item: JsonObject) -> DriverPod | None:
 
 
 async def _last_events(api: client.Client) -> dict[str, tuple[float, str, str]]:
-    """Return time, reason and message of the last Event by which each node's driver said whether it stands by."""
+    """Return (time, reason, message) of the latest `StandingBy` or `TookOver` Event of each node."""
 
     def project(item: JsonObject) -> tuple[float, str, str, str]:
         at = timestamps.seconds(item.get("lastTimestamp") or item["metadata"]["creationTimestamp"])
@@ -128,7 +128,7 @@ def of(seen: Nodes, namespace: str, now: float) -> Iterator[Finding]:
 
 
 def by_owner(nodes: Iterable[node_owners.Node]) -> dict[str, list[str]]:
-    """Group the names of nodes that have another owner by the words for it."""
+    """Group the names of nodes whose GPUs another program serves by the description of that program."""
     groups: dict[str, list[str]] = {}
     for node in nodes:
         if node.others:
@@ -160,7 +160,7 @@ def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) ->
 
 
 def hand_over(node: node_owners.Node) -> str:
-    """Say how to hand a first node over to Muster's driver."""
+    """Return instructions for migrating a node from its current GPU plugin or driver to Muster's driver."""
     kinds = {owner.kind: owner.name for owner in node.others}
     if "device-plugin" in kinds:
         label = f"kubectl label node {node.name} {other_owners.handing_over(other_owners.DEPLOY_PLUGIN)} --overwrite"
@@ -175,7 +175,7 @@ def hand_over(node: node_owners.Node) -> str:
 
 
 def _silent(pods: list[DriverPod], namespace: str, now: float) -> Iterator[Finding]:
-    """Yield the nodes whose driver publishes nothing although nobody else serves them."""
+    """Yield findings for ready driver pods that publish nothing: a warning at first, a failure after `STARTING_S`."""
     if stuck := [pod for pod in pods if now - pod.ready_since > STARTING_S]:
         remedy = f"kubectl -n {namespace} exec {stuck[0].name} -- muster-dra-driver doctor"
         yield Finding(

@@ -1,7 +1,7 @@
-"""Who serves the GPUs of each node, as the API server shows it: Muster's driver, a device plugin, or another DRA driver.
+"""Determine from the API which program serves each node's GPUs: Muster's driver, a device plugin or another driver.
 
-The driver decides the same for its own node, and sees the node's files too. This view from outside is for commands that
-speak of the whole cluster. It only reads, page by page, and keeps a few fields of each object.
+The driver decides this for its own node, using local files too. This module serves cluster-wide commands. It only
+reads, page by page, and retains a few fields of each object.
 """
 
 import sys
@@ -17,7 +17,7 @@ from scheduler.model.resource_slices import nvidia_reader
 NOT_FINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
 MAX_POD_LISTS = 100
-"""Up to so many nodes, the pods are listed node by node. The API server has an index for that, and for no other choice."""
+"""Up to this many nodes, pods are listed per node, because `spec.nodeName` is the only indexed selector."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -44,7 +44,7 @@ class OtherOwner:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """A ResourceSlice of GPUs or of Muster's. `unowned` names those that it does not publish with the ownership taint."""
+    """A summary of a ResourceSlice of Muster or a GPU driver. `unowned` lists its devices without the ownership taint."""
 
     driver: str
     pool: str
@@ -56,7 +56,7 @@ class Slice:
 
 @dataclass(slots=True)
 class Node:
-    """A node and who serves it. `resources` are the GPU resources that its status names, also with an amount of 0."""
+    """A node and the programs that serve its GPUs. `resources` are the GPU resources in its status, even if zero."""
 
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -72,7 +72,7 @@ class Node:
 
     @property
     def served_by(self) -> str:
-        """Return in words who else serves the node, "" for nobody."""
+        """A description of the other programs that serve the node's GPUs, or ""."""
         return ", and ".join(dict.fromkeys(map(str, self.others)))
 
     @property
@@ -119,7 +119,7 @@ async def survey(api: client.Client, suspect: Callable[[Node], bool] = lambda _:
 
 
 def _add(nodes: Mapping[str, Node], found: list[list[tuple[str, OtherOwner]]]) -> None:
-    """Add what remains of an owner that has gone; beside the owner itself it says nothing new."""
+    """Record leftover pods or claims as owners, but only on nodes that have no other owner yet."""
     served = {name for name, node in nodes.items() if node.others}
     for name, owner in (entry for entries in found for entry in entries):
         if name in nodes and name not in served:
@@ -180,7 +180,7 @@ def _slice(item: JsonObject) -> tuple[str, Slice] | None:
 
 
 def _claim(item: JsonObject) -> Iterator[tuple[str, OtherOwner]]:
-    """Yield the nodes on which a claim holds GPUs of another driver."""
+    """Yield (node, owner) for each GPU of another DRA driver that a ResourceClaim holds."""
     allocation = (item.get("status") or {}).get("allocation") or {}
     terms = (allocation.get("nodeSelector") or {}).get("nodeSelectorTerms") or ()
     pinned = [name for term in terms for each in term.get("matchFields") or () for name in each.get("values") or ()]
@@ -190,7 +190,7 @@ def _claim(item: JsonObject) -> Iterator[tuple[str, OtherOwner]]:
 
 
 def _pod(item: JsonObject) -> Iterator[tuple[str, OtherOwner]]:
-    """Yield the GPU resources that a pod got from a device plugin; a claim may stand for such a resource instead."""
+    """Yield (node, owner) for each device plugin GPU resource that a pod holds, skipping resources backed by a claim."""
     spec, by_claim = item["spec"], (item.get("status") or {}).get("extendedResourceClaimStatus") or {}
     claimed = {mapping["resourceName"] for mapping in by_claim.get("requestMappings") or ()}
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):

@@ -1,4 +1,4 @@
-"""What `doctor` checks in observe mode: that the observer records, and that nothing is left that waits for a scheduler."""
+"""The `doctor` checks for observe mode: the observer is recording, and no object still depends on the scheduler."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ with lazy_imports.deferred():
     from scheduler.objects import kueue
 
 NAME = "muster-observer"
-"""Of the Deployment, and the label `app.kubernetes.io/name` of its pod."""
+"""The name of the observer's Deployment, and its pod's `app.kubernetes.io/name` label."""
 
 SCHEDULER = "muster-scheduler"
 
@@ -32,7 +32,6 @@ async def pods(api: client.Client, namespace: str, name: str = NAME) -> list[Jso
 
 
 def phase(pod: JsonObject) -> str:
-    """Return the phase of a pod."""
     return str((pod.get("status") or {}).get("phase") or "Pending")
 
 
@@ -53,7 +52,7 @@ async def observers(api: client.Client, namespace: str, start_s: float = 0.0) ->
 
 
 async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[findings.Finding]:
-    """Check an installation, given its `observers`."""
+    """Check an observe-mode installation: the observer pod `own[0]`, its volume, and leftovers of the scheduler."""
     yield of_pod(own[0])
     yield _volume(own[0])
     try:
@@ -72,7 +71,7 @@ async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterato
 
 
 def of_pod(pod: JsonObject) -> findings.Finding:
-    """Return whether the observer records, or why not."""
+    """Return a finding that the observer's pod is ready and recording, or why it is not."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     conditions = {each["type"]: each for each in status.get("conditions") or ()}
     if (conditions.get("Ready") or {}).get("status") == "True":
@@ -103,7 +102,10 @@ def _volume(pod: JsonObject) -> findings.Finding:
 
 
 async def _leftovers(api: client.Client) -> AsyncIterator[str]:
-    """Yield what a change of the mode without the chart's hook leaves behind, as `helm rollback` does."""
+    """Describe Muster's remaining webhook, gated pods, taint rules and AdmissionCheck.
+
+    They remain if the mode changes without the chart's hook, as in `helm rollback`.
+    """
     if await errors.ignore_not_found(
         api.get(paths.of(paths.ADMISSION, "mutatingwebhookconfigurations", name=SCHEDULER))
     ):

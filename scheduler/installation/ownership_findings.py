@@ -22,7 +22,7 @@ class Devices:
 
 
 def by_driver(nodes: Iterable[node_owners.Node], rules: device_protection.Rules) -> dict[str, Devices]:
-    """Sort the nodes of each driver by whether their devices are owned."""
+    """For each DRA driver, split its nodes by whether all their devices have Muster's ownership taint."""
     drivers: dict[str, Devices] = {}
     for node in nodes:
         for driver in {part.driver for part in node.slices if part.devices}:
@@ -35,7 +35,7 @@ def by_driver(nodes: Iterable[node_owners.Node], rules: device_protection.Rules)
 def of(
     seen: node_findings.Nodes, protection: device_protection.Protection, managed: Sequence[str]
 ) -> Iterator[Finding]:
-    """Yield the findings of an installation; `managed` are the names of the managed namespaces."""
+    """Yield findings on ownership taints, the admission policy and other schedulers. `managed` lists namespaces."""
     drivers = by_driver(seen.nodes.values(), protection.rules)
     own = drivers.pop(claims.DRIVER, None)
     served = drivers or any(node.has_planned_plugin for node in seen.nodes.values())
@@ -65,7 +65,7 @@ def _own_devices(devices: Devices, rules: device_protection.Rules) -> Finding:
 def other_devices(
     drivers: Mapping[str, Devices], managed: Sequence[str], rules: device_protection.Rules
 ) -> Iterator[Finding]:
-    """Yield what becomes of the devices of other DRA drivers."""
+    """Yield findings on whether other DRA drivers' devices have the ownership taint, and who allocates them."""
     for driver, devices in drivers.items():
         planned = driver in vendors.PLANNED
         if devices.owned:
@@ -102,7 +102,7 @@ def _policy(protection: device_protection.Protection) -> Finding:
 
 
 def other_schedulers(schedulers: Mapping[str, int], policy: bool) -> Finding:
-    """Say which other schedulers the cluster has, and what they can do with or without the admission policy."""
+    """Return a finding that lists other schedulers, and warns how they could interfere with Muster's devices."""
     if not schedulers:
         return Finding(
             "schedulers", "ok", "no pod with claims names another scheduler, and neither Volcano nor KAI is installed"

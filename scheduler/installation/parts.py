@@ -1,9 +1,9 @@
-"""Write what is installed below an image's root as an SPDX 2.3 document.
+"""Generate an SPDX 2.3 software bill of materials for an image's root file system.
 
     python3 -m scheduler.installation.parts ROOT NAME > NAME.spdx.json
 
-Debian's packages come from its status file, Python's from their metadata. Nothing of the image is run, and equal roots
-give equal documents. SOURCE_DATE_EPOCH sets the date.
+Debian packages are read from dpkg's status file, and Python packages from their metadata. Nothing in the image is run,
+and the output is reproducible. SOURCE_DATE_EPOCH sets the date.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ DISTRIBUTION = "muster-scheduler"
 
 @dataclass(frozen=True, slots=True, order=True)
 class Package:
-    """One package.
+    """An installed Debian or Python package.
 
     Attributes
     ----------
     url : str
-        Its package URL.
+        Its package URL (purl).
     licence : str
-        "" where it names none.
+        The declared license, or "".
     source : str
-        Name and version of the source package that Debian built it from: advisories are about these.
+        The name and version of the Debian source package, which security advisories refer to.
     """
 
     name: str
@@ -49,19 +49,19 @@ class Package:
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """What is below a root, by the names of os-release: scanners choose their advisories by it."""
+    """The Linux distribution from os-release, which vulnerability scanners use to select advisories."""
 
     name: str = "debian"
     version: str = ""
 
 
 def packages(root: Path) -> list[Package]:
-    """Return the packages below a root, sorted."""
+    """Return the Debian and Python packages installed in a root file system, sorted."""
     return sorted({*_debian(root), *_python(root)})
 
 
 def distribution(root: Path) -> Distribution:
-    """Return the distribution below a root."""
+    """Read the Linux distribution from a root file system's os-release, defaulting to Debian."""
     for file in (root / "etc/os-release", root / "usr/lib/os-release"):
         if file.is_file():
             lines = (line.partition("=") for line in file.read_text().splitlines())
@@ -71,7 +71,7 @@ def distribution(root: Path) -> Distribution:
 
 
 def _debian(root: Path) -> Iterator[Package]:
-    """Read dpkg's status; images that are stripped to the bone have one file for each package."""
+    """Yield the installed packages from dpkg's status file, or from `status.d` in distroless images."""
     system = distribution(root)
     files = [root / "var/lib/dpkg/status", *sorted((root / "var/lib/dpkg/status.d").glob("*"))]
     for file in files:
@@ -82,7 +82,7 @@ def _debian(root: Path) -> Iterator[Package]:
 
 
 def _debian_package(fields: Message, system: Distribution) -> Package:
-    """Return a package of dpkg; its URL has the qualifiers by which scanners look it up."""
+    """Convert a dpkg status entry to a `Package`, with the purl qualifiers that scanners need."""
     name, version = fields["Package"], fields["Version"]
     source, _, different = fields.get("Source", name).partition(" ")
     different = different.strip("()")  # the version, where it is not that of the package
@@ -95,7 +95,7 @@ def _debian_package(fields: Message, system: Distribution) -> Package:
 
 
 def _python(root: Path) -> Iterator[Package]:
-    """Read the metadata of distributions, wherever an environment has them."""
+    """Yield the Python packages whose `.dist-info` is under the root's library directories."""
     for folder in ("opt", "usr/local/lib", "usr/lib"):
         for file in (root / folder).glob("**/*.dist-info/METADATA"):
             fields = email.parser.HeaderParser().parsestr(file.read_text(errors="replace"))
@@ -110,7 +110,7 @@ def document(
     """Return the SPDX document of an image."""
     digest = hashlib.sha256(repr((contents, system)).encode()).hexdigest()
     described = [_described(f"SPDXRef-{index}", package) for index, package in enumerate(contents)]
-    # Trivy knows the distribution by this identifier.
+    # Trivy finds the distribution by this identifier.
     described.append(_element("SPDXRef-OperatingSystem", system.name, system.version))
     image = _element("SPDXRef-Image", name, version) | {"primaryPackagePurpose": "CONTAINER"}
     return {
@@ -148,12 +148,12 @@ def _element(identifier: str, name: str, version: str, licence: str = "") -> dic
 def _described(identifier: str, package: Package) -> dict[str, Any]:
     reference = {"referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl", "referenceLocator": package.url}
     element = _element(identifier, package.name, package.version, package.licence) | {"externalRefs": [reference]}
-    # The words by which Trivy finds the source package.
+    # Trivy finds the source package by this exact wording.
     return element | ({"sourceInfo": f"built package from: {package.source}"} if package.source else {})
 
 
 def main(root: str, name: str) -> None:
-    """Print the document of an image that has Muster in it."""
+    """Print the SPDX document of the Muster image `name`, whose file system is at `root`."""
     created = datetime.datetime.fromtimestamp(int(os.environ.get("SOURCE_DATE_EPOCH", "0")), datetime.UTC)
     folder = Path(root)
     described = document(packages(folder), name, metadata.version(DISTRIBUTION), created, distribution(folder))

@@ -1,4 +1,4 @@
-"""The commands that a plain install brings: each says which extra it needs where that is missing."""
+"""Console script entry points. If a dependency is missing, each names the pip extra to install."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def completion() -> int | None:
 
 def _run(program: str, module: str, extra: str) -> int | None:
     if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(encoding="utf-8")  # as kubectl writes, whatever the locale: names may have any letter
-    try:  # a command imports most of what it needs only when it runs
+        sys.stdout.reconfigure(encoding="utf-8")  # like kubectl, regardless of the locale
+    try:  # covers `main` too, because commands import lazily
         result: int | None = importlib.import_module(module).main()
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] in OWN:

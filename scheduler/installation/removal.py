@@ -1,8 +1,8 @@
-"""What an installation takes back before it goes, so that nothing of it keeps a pod from running.
+"""Prepare a cluster for uninstalling Muster, so that nothing left behind blocks a pod.
 
-The order matters: first nothing new is made to wait for Muster, then the scheduler stops, and only then is what waits left to
-kube-scheduler: two allocators could give out one device. Pods that run keep their devices. They end only while the driver of
-their node runs, since the kubelet asks it to take the devices back.
+The order matters: stop gating new pods, then stop the scheduler, and only then hand pending pods to kube-scheduler.
+Otherwise two allocators could assign the same device. Running pods keep their devices. They can terminate only while
+their node's driver runs, because the kubelet calls it to unprepare the devices.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ ADMISSION = (
     ("mutatingadmissionpolicies", admission_names.POOLS),
     ("validatingadmissionpolicies", admission_names.REQUIREMENTS),
 )
-"""What else is asked about pods; those of the gateway refuse pods while it does not answer."""
+"""The other webhooks and policies to delete. The gateway's would deny pods once the gateway is gone."""
 
 BINDINGS = "mutatingadmissionpolicybindings", "validatingadmissionpolicybindings"
 
@@ -43,24 +43,24 @@ DRIVER = "muster-dra-driver"
 """Name of the DaemonSet, and the label `app.kubernetes.io/name` of its pods."""
 
 AT_ONCE = 32
-"""Slices that are deleted side by side."""
+"""The number of ResourceSlices deleted concurrently."""
 
 STOP_S = 45.0
-"""Longer than the grace period of Muster's pods. One that is there after that is on a node which does not answer."""
+"""How long to wait for Muster's pods to terminate. It exceeds their grace period, so only unreachable nodes hit it."""
 
 Report = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """Where Muster runs, and how much of it goes.
+    """Muster's namespace, and which optional parts to remove.
 
     Attributes
     ----------
     keep_ownership : bool
-        The ownership rules stay, for a caller that removes them itself.
+        Do not delete the ownership rules, because the caller removes them itself.
     remove_driver : bool
-        The driver goes first, so that no waiting pod gets a device that nobody could prepare or take back.
+        Remove the driver before ungating pods, so that no pod gets a device that cannot be prepared.
     """
 
     namespace: str = "muster-system"
@@ -69,7 +69,7 @@ class Options:
 
 
 async def leave(api: client.Client, service: str, report: Report, options: Options = Options()) -> None:
-    """Take back everything; doing it twice does no harm."""
+    """Remove Muster's webhooks, Kueue checks and device taints, stop the scheduler, and ungate all pods. Idempotent."""
     await _delete(api, paths.of(paths.ADMISSION, "mutatingwebhookconfigurations", name=service), report)
     await _unbind(api, report)
     for plural, name in ADMISSION:
@@ -85,7 +85,7 @@ async def leave(api: client.Client, service: str, report: Report, options: Optio
 
 
 async def _stop_scheduler(api: client.Client, namespace: str, name: str, report: Report) -> None:
-    """Scale the scheduler's Deployment to zero and wait for its pods. A scheduler that runs otherwise is its user's to stop."""
+    """Scale the scheduler's Deployment to zero and wait for its pods to terminate. Do nothing if there is none."""
     try:
         await api.patch(paths.of("apps/v1", "deployments", namespace, name, "scale"), {"spec": {"replicas": 0}})
     except errors.NotFound:
@@ -140,7 +140,7 @@ async def _listed(api: client.Client, path: str) -> list[dict[str, Any]]:
 
 
 async def _unbind(api: client.Client, report: Report) -> None:
-    """Delete the bindings of our policies: that for pools has one for each pool."""
+    """Delete all bindings of Muster's admission policies. The pool policy has one binding per pool."""
     ours = {name for _, name in ADMISSION}
     for plural in BINDINGS:
         for binding in await _listed(api, paths.of(paths.ADMISSION, plural)):
@@ -167,7 +167,7 @@ async def _free_queues(api: client.Client, report: Report) -> None:
 
 
 async def _disown(api: client.Client, report: Report) -> None:
-    """Let other allocators have the devices, unless Muster's slices offer some that are not free."""
+    """Delete the ownership DeviceTaintRules and policy, unless Muster publishes GPUs that another program also serves."""
     rules = await _listed(api, paths.of(paths.RESOURCE, "devicetaintrules"))
     rules = [rule for rule in rules if rule["spec"]["taint"]["key"] == names.OWNED]
     nodes = (await node_owners.survey(api)).values() if rules else ()
@@ -185,7 +185,7 @@ async def _disown(api: client.Client, report: Report) -> None:
 
 
 async def _free_pods(api: client.Client, report: Report) -> None:
-    """Take the gate off the pods that wait; kube-scheduler places them."""
+    """Remove Muster's scheduling gate from all pending pods, so that kube-scheduler places them."""
     pods, _ = await api.list(paths.of("v1", "pods"), fieldSelector="spec.nodeName=")
     count = 0
     for pod in filter(pod_patch.gated, pods):
@@ -199,7 +199,7 @@ async def _free_pods(api: client.Client, report: Report) -> None:
 
 
 async def _name_users(api: client.Client, report: Report) -> None:
-    """Say which pods need the driver until they have ended."""
+    """Report the pods that still hold Muster's devices, and so need the driver in order to terminate."""
     users = set()
     for claim in await _listed(api, paths.of(paths.RESOURCE, "resourceclaims")):
         status = claim.get("status") or {}
