@@ -1,7 +1,7 @@
-"""Follows pods and Kueue's Workloads into jobs. It reads the mirror and changes a record's state, and does no I/O.
+"""Derive recorded jobs from the pods and Kueue Workloads in the mirror, without I/O.
 
-Times are those that the API objects state, so a job that began or ended while the observer was down is recorded as any
-other if its pods still exist. Only the removal of a gate and the deletion of a running pod leave no time.
+Times come from the API objects, so a job that began or ended while the observer was down is recorded correctly if its
+pods still exist. Only ungating and the deletion of a running pod leave no timestamp.
 """
 
 import itertools
@@ -17,12 +17,12 @@ from scheduler.observer import job_shapes, records
 from scheduler.workloads import identities, observed_gangs
 
 SPARE_RUNS = 64
-"""A job with more runs than this and twice its pods has them joined by node: its row stays bounded."""
+"""Beyond this many pod runs plus twice the job's size, runs on the same node are merged to bound the row size."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The time of an update, and of the one before. With `after_gap`, nobody watched between them."""
+    """The times of this update and the previous one. `after_gap` means that the cluster was unobserved in between."""
 
     now: int
     before: int
@@ -44,12 +44,9 @@ class _Queueing:
 
 
 class JobRecorder:
-    """Keeps `state.jobs` up to date, and collects the jobs that end in `ended`.
+    """Keeps `state.jobs` up to date from the mirror, and moves finished jobs to `ended`.
 
-    Attributes
-    ----------
-    failed_at : dict of UID to str
-        When the containers of failed pods ended, which the mirror does not keep.
+    `failed_at` maps the UIDs of failed pods to their containers' finish time, which the mirror does not store.
     """
 
     def __init__(self, known: world.World, state: records.State) -> None:
@@ -65,16 +62,16 @@ class JobRecorder:
         self._touched = dict(state.jobs)
 
     def changed(self, change: mirror.Change) -> None:
-        """Take note of a change of the mirror."""
+        """Remember a changed Kueue Workload for the next update. Other changes are ignored."""
         if change.kind in (kueue.WORKLOADS, "workloads.raw"):
             self._moved_workloads.add(change.key)
 
     def update(self, moment: Moment) -> None:
-        """Take in all that has changed since the last update."""
+        """Apply all pod and Workload changes since the last update to the recorded jobs."""
         known, state = self._known, self._state
         moved, known.moved_pods = known.moved_pods, {}
         dirty, known.gangs.dirty = known.gangs.dirty, {}
-        if not state.observed:  # what ended before the record began is no part of it
+        if not state.observed:  # ignore pods that finished before recording began
             state.finished_pods |= {uid for uid, pod in moved.items() if pod.finished}
         if moment.after_gap:
             state.finished_pods &= known.by_uid.keys()
@@ -114,7 +111,7 @@ class JobRecorder:
         return changed
 
     def _read_gang(self, identity: observed_gangs.Identity, moment: Moment) -> None:
-        """Add the new pods of a gang to its jobs, and read the shape of those that have not started."""
+        """Assign a gang's new device pods to jobs, and refresh the requested resources of jobs that have not started."""
         every = (pod for pod in self._known.gangs.members(identity.key) if pod.uid not in self._state.finished_pods)
         unstarted = [pod for pod in every if not (pod.uid in self._job_of and self._job_of[pod.uid].last_start_s)]
         members = sorted(filter(self.shapes.device_request, unstarted), key=lambda pod: (pod.created, pod.name))
@@ -138,7 +135,10 @@ class JobRecorder:
                 job.shape = self.shapes.of_pods(identity, own)
 
     def _join(self, gang: str, pod: pods.Pod, moment: Moment) -> records.Job:
-        """Return the job of a pod, which is a new one if the gang's former pods have all ended or are terminating."""
+        """Add a pod to its gang's current job and return the job.
+
+        A new job begins if all earlier pods are gone or terminating.
+        """
         if (job := self._job_of.get(pod.uid)) is not None:
             if job.gang == gang or job.pods[pod.uid] >= 0:
                 return job
@@ -176,7 +176,7 @@ class JobRecorder:
             del self._latest[job.gang]
 
     def _follow(self, job: records.Job, uid: str, pod: pods.Pod | None, moment: Moment) -> None:
-        """Take the state of a pod; of one that is gone its last state, or None if that was not seen."""
+        """Record a pod's ungating, start or end in its job. For a deleted pod, `pod` is its last seen state or None."""
         self._touched[job.name] = job
         exists = uid in self._known.by_uid
         if pod is not None and job.pods[uid] < 0:
@@ -201,7 +201,7 @@ class JobRecorder:
             self._state.finished_pods.add(uid)
 
     def _settle(self, queued: set[str], moment: Moment) -> None:
-        """Bring the jobs that were touched up to date, end those without pods, and open those that Kueue suspends."""
+        """Update the changed jobs' admission and start times, end jobs without pods, and open jobs for queued Workloads."""
         self._touched |= {self._latest[gang].name: self._latest[gang] for gang in queued & self._latest.keys()}
         former_ends: dict[str, int] = {}
         for job in sorted(self._touched.values(), key=lambda job: (job.submit_s, job.name)):
@@ -221,17 +221,17 @@ class JobRecorder:
         self._touched.clear()
 
     def _admit(self, job: records.Job, queueing: _Queueing) -> None:
-        """Add the time in Kueue's queue to the first job after an admission."""
+        """Credit a Workload's wait in Kueue to a job's submit and ready times, once per admission."""
         uid = queueing.workload.uid
         is_earlier = not job.pods and 0 < job.end_s < queueing.admitted_s
         if not is_earlier and self._state.admissions.get(uid) != queueing.admitted_s:
             self._state.admissions[uid] = queueing.admitted_s
-            if job.submit_s >= queueing.admitted_s:  # it was first seen by its pods
+            if job.submit_s >= queueing.admitted_s:  # the job was discovered through its pods
                 job.submit_s = queueing.since_s
             _ready(job, queueing.admitted_s)
 
     def _suspend(self, gang: str, former_end_s: int) -> None:
-        """Open a job for a Workload that waits without pods."""
+        """Start recording a job for a Workload that is queued in Kueue and has no pods yet."""
         queueing = self._queueing.get(gang)
         if queueing is None or gang in self._latest or queueing.admitted_s or queueing.workload.of_plain_pods:
             return
@@ -250,13 +250,13 @@ def _queueing(identity: observed_gangs.Identity, workload: kueue.Workload, item:
 
 
 def _ready(job: records.Job, time_s: int) -> None:
-    """Take note that a pod of a job could not be scheduled before a time."""
+    """Advance `job.ready_s`, the earliest time at which the job was schedulable, unless it has already started."""
     if not job.last_start_s:
         job.ready_s = max(job.ready_s, time_s)
 
 
 def _add_run(job: records.Job, run: records.PodRun) -> int:
-    """Return the index of a new run; in a long list it continues the latest one that has ended on its node."""
+    """Append a pod run and return its index. If the job has too many, reopen the node's latest finished run instead."""
     if len(job.runs) >= SPARE_RUNS + 2 * job.shape.pods:
         alike = [
             at for at, each in enumerate(job.runs) if each.end_s and (each.node, each.gpus) == (run.node, run.gpus)
@@ -270,7 +270,7 @@ def _add_run(job: records.Job, run: records.PodRun) -> int:
 
 
 def _note_start(job: records.Job) -> None:
-    """Set from when on a job could be scheduled, and when enough of its pods ran together."""
+    """Set the job's `queued_s` once enough pods are ungated, and `last_start_s` once enough run at the same time."""
     if job.last_start_s or not job.shape.pods:
         return
     job.last_start_s = _first_time_with(job.runs, job.shape.needed)
@@ -280,7 +280,7 @@ def _note_start(job: records.Job) -> None:
 
 
 def _first_time_with(runs: Sequence[records.PodRun], count: int) -> int:
-    """Return when so many pods first ran at once; 0 for never."""
+    """Return the first time at which `count` pods ran concurrently, or 0 if they never did."""
     ends: Iterable[tuple[float, int]] = ((max(run.end_s, run.start_s + 0.5), -1) for run in runs if run.end_s)
     steps = sorted((*((run.start_s, 1) for run in runs), *ends))
     running = itertools.accumulate(step for _, step in steps)
@@ -288,5 +288,5 @@ def _first_time_with(runs: Sequence[records.PodRun], count: int) -> int:
 
 
 def _seconds(stamp: str) -> int:
-    """Return a time of the API; 0 for none, and for the start of the epoch, which runtimes give for an unknown one."""
+    """Convert a timestamp to Unix seconds. An empty one gives 0, as does the epoch, which runtimes use for unknown."""
     return max(0, int(timestamps.seconds(stamp))) if stamp else 0

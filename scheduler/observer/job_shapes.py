@@ -1,4 +1,4 @@
-"""What recorded jobs ask for. The operators say which pods are a gang; the trace gets what a replay can use of it."""
+"""Compute the shape of a recorded job: the pod counts, requests and constraints that a replay needs."""
 
 import contextlib
 from collections import Counter
@@ -20,7 +20,7 @@ def whole_gpus(request: requests.PodRequest) -> int:
 
 
 class JobShapes:
-    """Reads pods and gangs of the mirror. `spellings` are those of the fleet's levels."""
+    """Derives job shapes (pod counts, requests, constraints) from the mirror. `spellings` maps aliases to level names."""
 
     def __init__(self, known: world.World) -> None:
         self._known, self._view = known, gang_views.GangView(known)
@@ -55,19 +55,19 @@ class JobShapes:
         )
 
     def device_request(self, pod: pods.Pod) -> requests.PodRequest | None:
-        """Return the request of a pod that is known to ask for accelerators; None for any other."""
-        with contextlib.suppress(ValueError):  # its gang is evaluated again when its claims or their devices come
+        """Return a pod's request if it includes accelerators, or None if it does not or its claims cannot be read yet."""
+        with contextlib.suppress(ValueError):  # the gang is re-evaluated when the claims or devices appear
             if (pod.claims or pod.extended) and roles.has_devices(request := self.request(pod)):
                 return request
         return None
 
     def stages(self, identity: observed_gangs.Identity) -> Sequence[observed_gangs.ObservedGang]:
-        """Return the gangs of an identity."""
+        """Derive a workload's gangs from its pods, one for each stage that is scheduled separately."""
         members = self._known.gangs.members(identity.key)
         return recognition.recognize(identity, members, self._view.objects, self.request)
 
     def of_stage(self, stage: observed_gangs.ObservedGang) -> records.Shape | None:
-        """Return the shape of a gang; None if its operator can't tell it, as when all its pods have finished."""
+        """Return a gang's size and requests for the trace, or None if they cannot be derived, as when all pods finished."""
         gang = self._priorities.apply(stage).gang
         if gang is None or not all(roles.has_devices(role.request) for role in gang.roles):
             return None
@@ -80,12 +80,12 @@ class JobShapes:
         return self._shape(replace(gang, roles=tuple(map(recorded, gang.roles))))
 
     def of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> records.Shape:
-        """Return the shape of the pods of a gang that its operator can't read; all have a `device_request`."""
+        """Derive a job's size and requests directly from its pods, as a fallback. All pods must request devices."""
         owner = outlines.annotations(self._view.owner(identity))
         return self._of_templates(identity, [(pod, 1) for pod in members], owner)
 
     def of_workload(self, identity: observed_gangs.Identity, workload: kueue.Workload) -> records.Shape | None:
-        """Return the shape of a job that Kueue keeps suspended; None if it asks for no accelerators."""
+        """Derive a suspended job's size and requests from its Kueue Workload, or return None if it needs no accelerators."""
         counts = [(each.template, each.count) for each in workload.podsets if each.count]
         counts = [(template, count) for template, count in counts if self.device_request(template)]
         owner = outlines.annotations(self._view.owner(identity))
@@ -103,7 +103,7 @@ class JobShapes:
         for pod, count in counts:
             sizes[replace(self.request(pod), nodes=nodes)] += count
         declared = annotations.GangAnnotations()
-        with contextlib.suppress(ValueError):  # the job runs all the same: nobody reads them but Muster
+        with contextlib.suppress(ValueError):  # invalid Muster annotations do not stop a job in observe mode
             declared = annotations.read({**first.annotations, **owner}, identity.where, whole=False)
         gang = gangs.Gang(
             identity.key,
@@ -124,7 +124,7 @@ def _alone(pod: pods.Pod) -> tuple[observed_gangs.Member]:
 
 
 def _nodes(members: Iterable[pods.Pod]) -> node_admission.Admission:
-    """Return what all of some pods require of their nodes, without the tolerations that every pod gets."""
+    """Return the node constraints common to all these pods, without the default node lifecycle tolerations."""
     shared = node_admission.common([pod.nodes for pod in members] or [node_admission.Admission()])
     own = tuple(each for each in shared.tolerations if not each.key.startswith(node_admission.LIFECYCLE))
     return replace(shared.written, tolerations=own)

@@ -1,4 +1,4 @@
-"""Follows the nodes with accelerators: their last complete description, and when they took pods."""
+"""Record each accelerator node's last complete description, and the intervals in which it was schedulable."""
 
 from collections import defaultdict
 from typing import Any
@@ -19,7 +19,7 @@ RawSlice = tuple[str, str, bytes]
 
 
 def read_slice(item: JsonDict) -> RawSlice:
-    """Project a ResourceSlice to what a dump needs of it."""
+    """Reduce a ResourceSlice to (node, driver, JSON with only the fields that the record needs)."""
     spec, metadata = item["spec"], item["metadata"]
     named = {key: metadata[key] for key in ("name", "annotations") if key in metadata}
     kept = {"apiVersion": item["apiVersion"], "kind": "ResourceSlice", "metadata": named, "spec": spec}
@@ -35,7 +35,7 @@ class NodeRecorder:
         self.touched = set(record.state.nodes)
 
     def changed(self, change: mirror.Change) -> None:
-        """Take note of a change of the mirror."""
+        """Note which nodes a Node or ResourceSlice change affects, and cache the raw slices."""
         if change.kind == "nodes":
             self.touched.add(change.key[1])
         elif change.kind == "slices":
@@ -51,7 +51,10 @@ class NodeRecorder:
                 self.touched.add(change.after[0])
 
     def update(self, compiled: fleet.Compiled, moment: job_recorder.Moment) -> None:
-        """Take in the nodes that have changed. One that came or went since the last update counts for all of that time."""
+        """Update the descriptions and in-service intervals of changed nodes.
+
+        A node that appeared or disappeared since the last update counts as in service for that whole period.
+        """
         state = self._record.state
         orders = (order.labels for _, order in sorted(self._known.store["topologies"].items()))
         state.level_labels = list(self._known.options.level_labels or levels.merge(orders))
@@ -69,14 +72,14 @@ class NodeRecorder:
         self.touched.clear()
 
     def _describe(self, node: nodes.Node, compiled: fleet.Compiled) -> bool:
-        """Put a node into the fleet if it offers accelerators now; return whether it does."""
+        """Store a node and its ResourceSlices in the record if it offers accelerators, and return whether it does."""
         machine, counts = self._known.live.machine(node.name), dict(plugin_resources.accelerators(node.extended))
         driver = machine.driver if machine and node.name not in compiled.withdrawn | compiled.flawed else ""
         slices = [data for _, (_, own, data) in sorted(self._slices.get(node.name, {}).items()) if own == driver]
         if machine is None or not (slices or counts) or (slices and not _is_whole(slices)):
             return False
         if not slices and plugin_resources.physical_gpus(dict(node.labels), counts) > MAX_GPUS:
-            return False  # time slices of an unknown number of GPUs: the simulator would refuse the whole fleet
+            return False  # time slices of an unknown GPU count, which the simulator would reject
         before = self._record.nodes.get(node.name)
         item = _node(node, msgspec.json.decode(before[0]) if before else None)
         self._record.nodes[node.name] = [msgspec.json.encode(item), *slices]
@@ -92,7 +95,7 @@ def _is_whole(slices: list[bytes]) -> bool:
 
 
 def _node(node: nodes.Node, before: JsonDict | None) -> JsonDict:
-    """Return a Node for all of the record's time: with the most accelerators that it had, and the taints that it always had."""
+    """Build the Node to record, merged with `before`: the highest accelerator counts, and only taints that both have."""
     taints: list[Any] = [
         {"key": taint.key, "value": taint.value, "effect": taint.effect}
         for taint in node.taints

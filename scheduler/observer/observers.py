@@ -32,7 +32,7 @@ log = structlog.get_logger()
 
 
 class Observer:
-    """One process."""
+    """The observer process, which records the cluster and serves the record and health probes."""
 
     def __init__(self, config: Config, api: client.Client, record: record_folder.RecordFolder) -> None:
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
@@ -64,7 +64,10 @@ class Observer:
                 await asyncio.gather(*serving, return_exceptions=True)
 
     async def _follow(self) -> None:
-        """Update and commit. Readers are answered here too, so that a failed write always ends the process."""
+        """Periodically update and commit the record, and serve pending export requests, until cancelled.
+
+        Exports go through this loop so that a failed write always terminates the process.
+        """
         log.info("recording", folder=self._config.folder, continued=bool(self._recorder.record.state.observed))
         for turn in itertools.count():
             self._update()
@@ -105,10 +108,10 @@ def _zipped(record: records.Files) -> bytes:
 
 
 async def main(config: Config) -> None:
-    """Run until SIGTERM or SIGINT."""
+    """Lock the record's directory and run the observer until SIGTERM or SIGINT."""
     folder = Path(config.folder)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    log.info("locking the record", folder=config.folder)  # a pod that is still terminating may have it
+    log.info("locking the record", folder=config.folder)  # a terminating pod may still hold the lock
     with files.locked(folder / ".lock"):
         record = record_folder.RecordFolder(folder, config.record_mib << 20)
         kubeconfig = Path(config.kubeconfig) if config.kubeconfig else None

@@ -1,4 +1,4 @@
-"""A record on its volume. After a kill at any write it opens as of its last commit, or of the one that was being made."""
+"""Crash-safe storage of the observer's record. After a kill, it reopens at the last or the in-progress commit."""
 
 import csv
 import os
@@ -11,22 +11,16 @@ from scheduler.common import files
 from scheduler.observer import records
 
 INTERVAL_BYTES = 24
-"""Of an interval in the state."""
+"""The estimated encoded size of one time interval."""
 
 END = records.COLUMNS.index("end_s")
 
 
 class RecordFolder:
-    """Opens or creates a record. The caller changes `state` and `nodes`, and commits them.
+    """The observer's record on disk. The caller modifies `state` and `nodes`, and then calls `commit`.
 
-    Attributes
-    ----------
-    nodes : dict of name to list of bytes
-        The objects of the fleet in JSON: each Node, followed by its ResourceSlices.
-
-    Raises
-    ------
-    RecordError, OSError
+    `nodes` maps each node name to the JSON of its Node, followed by its ResourceSlices. The constructor opens or
+    creates the record, and raises `RecordError` or `OSError`.
     """
 
     def __init__(self, folder: Path, limit_bytes: int) -> None:
@@ -65,7 +59,10 @@ class RecordFolder:
             raise records.RecordError(f"not a dump of nodes: {error}", file=str(path), remedy=remedy) from error
 
     def commit(self, ended: Sequence[records.Job]) -> None:
-        """Write the fleet, the jobs that have ended since the last commit, and last the state that commits both."""
+        """Durably write the nodes, append the `ended` jobs, and then write the state file, which commits both.
+
+        The oldest data is dropped if the record exceeds its size limit.
+        """
         if self.nodes != self._written:
             files.replace(self._folder / records.FLEET, self._fleet())
             self._written = dict(self.nodes)
@@ -82,7 +79,7 @@ class RecordFolder:
             self._trim()
 
     def export(self) -> records.Files:
-        """Return the files with all jobs in the trace; call it after a commit."""
+        """Return the record's files, with unfinished jobs added to the trace. Call this after `commit`."""
         state, trace = records.exported(self.state, self._trace.read_bytes())
         return {records.TRACE: trace, records.FLEET: self._fleet(), records.STATE: msgspec.json.encode(state)}
 
@@ -93,14 +90,17 @@ class RecordFolder:
         files.replace(self._folder / records.STATE, msgspec.json.encode(self.state))
 
     def _history_bytes(self) -> int:
-        """Return the size of what grows with time. Present nodes and jobs are bounded by the cluster."""
+        """Estimate the bytes of the data that grows over time: the trace, removed nodes and time intervals."""
         histories = self.state.nodes
         gone = sum(len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items)
         intervals = len(self.state.observed) + sum(len(history.in_service) for history in histories.values())
         return self._trace.stat().st_size + gone + INTERVAL_BYTES * intervals
 
     def _trim(self) -> None:
-        """Drop the oldest quarter of the time. The state goes first: readers ignore what ended before its beginning."""
+        """Drop the oldest quarter of the recorded period.
+
+        The state is written first, which is crash-safe because readers ignore jobs that ended before its start.
+        """
         state = self.state
         began_s = (3 * state.observed[0][0] + state.observed[-1][1]) // 4
         state.observed = [(max(start, began_s), end) for start, end in state.observed if end >= began_s]

@@ -13,10 +13,10 @@ from scheduler.workloads import operators
 DRA = ("claims", "templates", "classes", "slices")
 STORES = (*DRA, "nodes", "namespaces", "pods", "statefulsets", "priorityclasses", "topologies")
 KUEUE = (kueue.WORKLOADS, "workloads.raw")
-"""With those of the operators, all that is watched. A test compares the chart's ClusterRole with them."""
+"""The observer watches `STORES`, these and the operators' stores. A test compares them with the chart's ClusterRole."""
 
 GAP_S = 30
-"""So long without an update is a gap in the record. After a shorter interruption the watches catch up soon enough."""
+"""A longer pause between updates is recorded as a gap. After a shorter one, the watches catch up soon enough."""
 
 
 class Recorder:
@@ -49,7 +49,7 @@ class Recorder:
         return pod
 
     def update(self, now: int) -> None:
-        """Take in what has changed since the last update."""
+        """Apply node and job changes from the mirror to the in-memory record, and extend the observed period to `now`."""
         known, observed = self.known, self.record.state.observed
         before = observed[-1][1] if observed else now
         now = max(now, before)
@@ -65,18 +65,15 @@ class Recorder:
             known.moved_claims,
             known.moved_pools,
             known.gangs.starting,
-        ):  # the control loop would empty them
+        ):  # there is no control loop to drain these
             unread.clear()
         observed.append((now if moment.after_gap else observed.pop()[0], now))
         self._restarted = False
 
     def commit(self) -> None:
-        """Write the record as of the last update.
+        """Persist the record as of the last update.
 
-        Raises
-        ------
-        OSError
-            The process has to end: only reopening the folder undoes a part of a commit.
+        After an `OSError` the process must exit, because only reopening the record rolls back a partial commit.
         """
         if not self._restarted:
             self.record.commit(self._jobs.ended)

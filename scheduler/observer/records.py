@@ -1,8 +1,8 @@
-"""The three files of a record. The observer writes them and the simulator reads them.
+"""The format of the observer's record: three files that the simulator reads.
 
-`TRACE` has a row for each job in the simulator's own columns, followed by what happened to the job. `FLEET` is a dump of
-every node with accelerators that was seen. `STATE` has the rest, and commits the other two: rows after its `last_job` were
-appended by a process that was killed before it could say so. All times are seconds since 1970.
+`TRACE` has one row per job, with the simulator's columns followed by the observed outcome. `FLEET` is a dump of every
+accelerator node seen. `STATE` holds the rest and commits the other two: trace rows after its `last_job` come from an
+interrupted commit. All times are Unix seconds.
 """
 
 import csv
@@ -30,19 +30,19 @@ COLUMNS = (
 HEADER = f"{','.join(COLUMNS)}\n".encode()
 
 PENDING, GATED = -1, -2
-"""In `Job.pods`, for a pod that has no node."""
+"""Values in `Job.pods` for pods that are not bound."""
 
 ROLES = pydantic.TypeAdapter(tuple[gangs.Role, ...])
 
 _FORMULA = re.compile("(^|;)(['\" ]*[-=+@\uff0d\uff1d\uff0b\uff20])")
-"""As `simulator.trace.spreadsheets` has it, which needs packages that the scheduler's image lacks."""
+"""Matches the start of a spreadsheet formula. Copied from `simulator.trace.spreadsheets`, which needs extra packages."""
 
 Interval = tuple[int, int]
 Files = Mapping[str, bytes]
 
 
 class RecordError(bad_input.BadInput):
-    """Files that are no record, or a damaged one."""
+    """The files are not an observer record, or are corrupt."""
 
 
 class JobState(StrEnum):
@@ -55,7 +55,7 @@ class JobState(StrEnum):
 
 
 class PodRun(msgspec.Struct, array_like=True):
-    """A pod on a node, or pods that followed each other there. `gpus` counts whole ones; `end_s` is 0 while it runs."""
+    """The run of a pod, or of consecutive pods, on one node. `gpus` counts whole GPUs, and `end_s` is 0 while running."""
 
     node: str
     gpus: int
@@ -65,7 +65,7 @@ class PodRun(msgspec.Struct, array_like=True):
 
 
 class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What a job asks for, as the trace has it. `roles` is JSON, or "" where the numbers of one pod say everything."""
+    """A job's size, requests and constraints as trace columns. `roles` is JSON, or "" if the other fields suffice."""
 
     pods: int = 0
     gpus: int = 0
@@ -88,26 +88,26 @@ class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Job(msgspec.Struct, omit_defaults=True):
-    """One run of a gang, from its arrival until it has no pods. A retry or a requeue is another job.
+    """One recorded run of a gang, from submission until it has no pods. A retry or requeue is a new job.
 
     Attributes
     ----------
     gang : str
-        Its key.
+        The gang's key.
     submit_s : int
-        When it was created, or requeued by Kueue.
+        When the job was created, or requeued by Kueue.
     ready_s : int
-        When the last of its pods so far was created or ungated.
+        When its most recent pod was created or ungated.
     queued_s : int
-        The same once it has enough such pods to start, 0 before: from then on it waits for the scheduler.
+        When it had enough ungated pods and began to wait for the scheduler, or 0.
     last_start_s : int
-        When the last pod started that it needs; 0 before.
+        When its last required pod started, or 0.
     end_s : int
-        When the last of its pods so far ended.
+        When its most recent pod ended.
     estimated : bool
-        A pod of it ended while nobody watched, and left no time.
+        Whether an end time is a guess, because a pod vanished while the observer was down.
     pods : dict of UID to int
-        Those that have not ended, each with its index in `runs`, or `PENDING` or `GATED`.
+        For each unfinished pod, its index in `runs`, or `PENDING` or `GATED`.
     """
 
     name: str
@@ -124,7 +124,7 @@ class Job(msgspec.Struct, omit_defaults=True):
 
 
 class NodeHistory(msgspec.Struct, omit_defaults=True):
-    """When a node took pods; the last interval ends with 0 while it does. A `sliced` node gives out parts of GPUs as GPUs."""
+    """The intervals in which a node was schedulable; an open one ends in 0. A `sliced` node advertises GPU fractions."""
 
     in_service: list[Interval] = []
     sliced: bool = False
@@ -132,26 +132,26 @@ class NodeHistory(msgspec.Struct, omit_defaults=True):
 
 
 class State(msgspec.Struct):
-    """The file `STATE`.
+    """The content of the record's `STATE` file.
 
     Attributes
     ----------
     observed : list of Interval
-        When the observer saw the cluster. What lies between two of them is a gap.
+        The periods in which the observer watched the cluster.
     numbered : int
-        Jobs so far; the names of jobs end in their numbers.
+        The number of jobs so far, which gives each job name its suffix.
     last_job : str
-        Name in the last committed row of `TRACE`, "" for none.
+        The name in the last committed row of `TRACE`, or "".
     jobs : dict of name to Job
-        Those that have not ended.
+        The unfinished jobs.
     finished_pods : set of UID
-        Pods that still exist and must not be recorded again.
+        Finished pods that still exist and must not be recorded again.
     admissions : dict of UID to int
-        Workloads of Kueue, each with the time of the last admission that is a part of some job.
+        For each Kueue Workload, the time of the last admission already attributed to a job.
     trimmed : bool
-        Whether the oldest part was dropped for the size limit.
+        Whether the oldest data was dropped because of the size limit.
     exported_jobs : int or None
-        The rows of an export, whose trace has all jobs; None in the observer's own folder.
+        The row count of an export, whose trace includes unfinished jobs. None in the observer's own directory.
     """
 
     version: int
@@ -168,7 +168,7 @@ class State(msgspec.Struct):
 
 
 def shape_of(gang: gangs.Gang) -> Shape:
-    """Return the columns of a gang."""
+    """Convert a gang's size, requests and constraints to trace columns."""
     roles, constraint = gang.roles, gang.constraint
     if len(roles) == 1 and constraint == gangs.TopologyConstraint():
         roles, constraint = (replace(roles[0], constraint=constraint),), roles[0].constraint
@@ -192,7 +192,7 @@ def shape_of(gang: gangs.Gang) -> Shape:
 
 
 def rows(jobs: Iterable[Job], open_until_s: int = 0) -> bytes:
-    """Return the lines of jobs that have ended, or of those that have not at a given time."""
+    """Encode jobs as CSV rows of the trace. A nonzero `open_until_s` writes them as unfinished at that time."""
     text = io.StringIO()
     writer = csv.DictWriter(text, COLUMNS, lineterminator="\n")
     writer.writerows({name: _cell(value) for name, value in _row(job, open_until_s).items()} for job in jobs)
@@ -218,7 +218,7 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
 
 
 def _cell(value: object) -> object:
-    """Keep a row on one line, and users' text from being a spreadsheet's formula."""
+    """Sanitize a CSV cell: replace unprintable characters, escape spreadsheet formulas, and write booleans as 0 or 1."""
     if isinstance(value, str):
         text = value if value.isprintable() else "".join(each if each.isprintable() else "?" for each in value)
         return _FORMULA.sub(r"\1'\2", text)
@@ -263,12 +263,12 @@ def committed(trace: bytes, state: State, file: str = TRACE) -> bytes:
 
 
 def exported(state: State, trace: bytes) -> tuple[State, bytes]:
-    """Return a committed state and trace with the jobs that have not ended as rows too."""
+    """Return a state and trace for export, with the unfinished jobs moved from the state into trace rows."""
     whole = trace + rows(state.jobs.values(), state.observed[-1][1] if state.observed else 0)
     count = whole.count(b"\n") - 1
     return msgspec.structs.replace(state, jobs={}, finished_pods=set(), admissions={}, exported_jobs=count), whole
 
 
 def dump(objects: Sequence[bytes]) -> bytes:
-    """Return the file `FLEET` of API objects in JSON."""
+    """Wrap JSON-encoded API objects in a v1 List, which is the content of the `FLEET` file."""
     return b'{"apiVersion":"v1","kind":"List","items":[\n' + b",\n".join(objects) + b"\n]}\n"
