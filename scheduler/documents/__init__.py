@@ -1,5 +1,5 @@
-"""How a muster.dev document takes effect in a running scheduler, as a custom resource or as a file.
+"""Apply muster.dev configuration ("documents") to a running scheduler, from custom resources or files.
 
-One reader for each kind serves the webhook, the control loop and the simulator. A document that it refuses changes nothing:
-the last accepted version stays in force, also under the next leader.
+Each kind has one parser, shared by the webhook, the control loop and the simulator. A rejected document changes
+nothing: the last accepted version stays in effect, even after a leader change.
 """

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 
 class Accepted(StrEnum):
-    """Of the condition `Accepted`, which every kind has."""
+    """Reasons for the `Accepted` condition, which every kind has."""
 
     IN_FORCE = "InForce"
     """The current spec is valid and in effect."""
@@ -21,7 +21,7 @@ class Accepted(StrEnum):
 
 
 class Tenant(StrEnum):
-    """Of a Tenant's condition `Active`."""
+    """Reasons for a Tenant's `Active` condition."""
 
     READY = "Ready"
     """The tenant's quotas are in effect as written."""
@@ -64,7 +64,7 @@ class Tenant(StrEnum):
 
 
 class Reservation(StrEnum):
-    """Of a Reservation's conditions: `Ready` has its phase, and `Accepted` says why it was refused."""
+    """Reasons for a Reservation's conditions: the phase in `Ready`, and the cause of a refusal in `Accepted`."""
 
     SCHEDULED = "Scheduled"
     """The nodes are booked, and the reservation has not started yet."""

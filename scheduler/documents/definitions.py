@@ -12,10 +12,10 @@ UNKNOWN_FIELDS = "x-kubernetes-preserve-unknown-fields"
 """Set on every object of a spec. The API server would drop a misspelt field silently; the reader names it."""
 
 COPIED = ("type", "enum", "required", "pattern", "minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems")
-"""Keywords that mean the same in both kinds of schema. Defaults are left to the reader, so a spec stays as it was written."""
+"""JSON Schema keywords copied into the CRD. Defaults are omitted, so that stored specs stay as written."""
 
 ACCEPTED = "Accepted"
-"""Type of the condition that says whether the present spec is in force."""
+"""The condition type that reports whether the current spec is in effect."""
 
 _TEXT = {"type": "string"}
 _GENERATION = {"type": "integer", "format": "int64"}
@@ -81,7 +81,7 @@ def definition(kind: str, resource: interfaces.Resource) -> JsonDict:
 
 
 def schema(model: type[pydantic.BaseModel]) -> JsonDict:
-    """Return the structural schema of a model. It accepts all that the model does, and may accept more."""
+    """Convert a pydantic model to a CRD structural schema, which accepts at least everything that the model does."""
     whole = model.model_json_schema(by_alias=True)
     return _structural(whole, whole.get("$defs", {}))
 
@@ -91,7 +91,7 @@ def _structural(node: JsonDict, shared: JsonDict) -> JsonDict:
         own = {key: value for key, value in node.items() if key != "$ref"}
         return _structural(shared[node["$ref"].rpartition("/")[2]] | own, shared)
     made: dict[str, Any] = {}
-    if "description" in node:  # of a class, the summary of its docstring
+    if "description" in node:  # for a class, the first paragraph of its docstring
         made["description"] = " ".join(node["description"].partition("\n\n")[0].split())
     if "anyOf" in node:
         return _union([each for each in node["anyOf"] if each.get("type") != "null"], shared) | made

@@ -18,10 +18,10 @@ from scheduler.documents import interfaces, registry
 from scheduler.writer import fenced_client
 
 RECORD = "muster-accepted-documents"
-"""The ConfigMap, which comes with the installation."""
+"""The name of the ConfigMap with the last accepted files. The installation creates it."""
 
 PROBLEM = ".problem"
-"""Ends the key that says why a file is refused."""
+"""The suffix of the ConfigMap key that holds the reason why a file was rejected."""
 
 REREAD_S = 10.0
 
@@ -30,14 +30,14 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class File:
-    """One file.
+    """A reloadable configuration file.
 
     Attributes
     ----------
     text, value
-        Of the last accepted version; None before the first.
+        The text and parsed value of the last accepted version, or None.
     problem : str
-        Why the present version is refused.
+        Why the current content is rejected, or "".
     """
 
     kind: interfaces.Kind[Any]
@@ -47,17 +47,17 @@ class File:
     problem: str = ""
 
     def parse(self, text: str) -> Any:
-        """Return the value of a text, or raise BadInput."""
+        """Parse and validate the file's text. Any failure raises `BadInput`."""
         try:
             return self.kind.read(document.parse(str(self.path), text, interfaces.DocumentError))
         except bad_input.BadInput:
             raise
-        except Exception as error:  # a defect of a reader would end every replica for as long as the file is there
+        except Exception as error:  # a parser bug must not crash-loop every replica
             problem = f"can't be read ({type(error).__name__}: {error})"
             raise interfaces.DocumentError(problem, file=str(self.path)) from error
 
     async def reread(self) -> bool:
-        """Read the file again; return whether another version is in force now."""
+        """Reload the file, and return whether its value changed. Invalid content sets `problem` and keeps the old value."""
         before, said = self.value, self.problem
         try:
             self.text, self.value = await asyncio.to_thread(self._read)
@@ -78,7 +78,7 @@ class File:
 
 @dataclass(slots=True, eq=False)
 class Files:
-    """The files of one process; they outlast its terms."""
+    """The configuration files of a scheduler process, retained across leadership changes."""
 
     namespace: str = ""
     by_kind: dict[interfaces.Kind[Any], File] = field(default_factory=dict)
@@ -90,12 +90,12 @@ class Files:
         return cls(settings["namespace"], {kind: File(kind, Path(settings[kind.option])) for kind in given})
 
     async def begin(self, api: client.Client) -> None:
-        """Read all files. For one that is refused, take the version that a leader has last accepted.
+        """Load all files at startup. For an invalid file, use its last accepted version from the ConfigMap.
 
         Raises
         ------
         DocumentError
-            No version of a file was ever accepted. Going on without it would drop quotas or misplace gangs.
+            A file is invalid and has no accepted version. Continuing would drop quotas or misplace gangs.
         """
         for file in self.by_kind.values():
             await file.reread()
@@ -111,10 +111,10 @@ class Files:
     async def follow(
         self, changed: Callable[[interfaces.Kind[Any]], None], leader: fenced_client.FencedClient | None
     ) -> None:
-        """Call `changed` for each new version, until cancelled; a leader also keeps the ConfigMap up to date."""
+        """Poll the files and call `changed` for each new version. A leader also saves the accepted texts to the ConfigMap."""
         written = await self._recorded(leader.api) if leader else {}
         failure = ""
-        while self.by_kind or written:  # the record of a file that is no longer given has to go too
+        while self.by_kind or written:  # also clears the entries of files that are no longer configured
             wanted = self._record()
             if leader and wanted != written:
                 try:

@@ -1,4 +1,4 @@
-"""All documents that are in force in one term, and their way into the control loop."""
+"""Track the accepted configuration during one term of a replica, and apply changes to the control loop."""
 
 import asyncio
 from collections.abc import Iterator, Mapping
@@ -37,24 +37,24 @@ class Documents:
         self.pending = set(self.mounted.by_kind)
 
     def watch(self, known: world.World) -> None:
-        """Follow the custom resources in a mirror that does not run yet, or that an earlier term has had watch them."""
+        """Subscribe to the muster.dev custom resources. The mirror must not be running yet, or must already watch them."""
         known.store.kinds += tuple(kind for kind in registry.WATCHED if kind not in known.store.kinds)
         self.pending |= {kind for store, kind in _BY_STORE.items() if known.store[store]}
         known.listeners.append(self._take)
         self._wake = known.wake
 
     def objects(self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
-        """Return the custom resources of a kind by name, the oldest first."""
+        """Return the accepted values of a kind's custom resources by name, oldest first."""
         return self.resources[kind].values()
 
     def file(self, kind: interfaces.Kind[Value]) -> Value | None:
-        """Return the file of a kind, if the scheduler was given one."""
+        """Return the accepted value of a kind's configuration file, or None if none is configured."""
         file = self.mounted.by_kind.get(kind)
         value: Value | None = file.value if file else None
         return value
 
     def changed(self, kind: AnyKind) -> None:
-        """Have a kind applied in the next turn."""
+        """Mark a kind as changed, and wake the control loop to apply it."""
         self.pending.add(kind)
         self._wake.set()
 
@@ -86,7 +86,7 @@ class Documents:
 
 
 def _version(item: Mapping[str, Any] | None) -> object:
-    """Return what differs if an object has to be evaluated again; most changes are of the status."""
+    """Return (UID, generation, accepted generation), which changes only when an object needs re-evaluation."""
     if item is None:
         return None
     accepted = (item.get("status") or {}).get("acceptedGeneration")

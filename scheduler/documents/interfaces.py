@@ -1,4 +1,4 @@
-"""What a kind of document declares, and what it may use of the scheduler."""
+"""The interfaces between the kinds of configuration document and the scheduler."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ Value = TypeVar("Value")
 
 
 class DocumentError(bad_input.BadInput):
-    """A document was refused."""
+    """A configuration file or custom resource is invalid."""
 
 
 class Loop(Protocol):
-    """The control loop, as far as documents need it."""
+    """The part of the control loop that configuration kinds may use."""
 
     known: world.World
 
@@ -33,17 +33,17 @@ class Loop(Protocol):
     def machine(self) -> decision_machine.Machine: ...
 
     def reconfigure(self, event: events.Event, now: float) -> None:
-        """Log and decide an event that changes the rules, and evaluate the waiting gangs again."""
+        """Send a configuration change to the decision machine and its log, and re-evaluate the waiting gangs."""
 
 
 class InForce(Protocol):
-    """The accepted documents."""
+    """Read access to the accepted configuration."""
 
     def objects(self, kind: Kind[Value]) -> Mapping[str, Value]:
-        """Return the custom resources of a kind by name, the oldest first."""
+        """Return the accepted values of a kind's custom resources by name, oldest first."""
 
     def file(self, kind: Kind[Value]) -> Value | None:
-        """Return the file of a kind, if the scheduler was given one."""
+        """Return the accepted value of a kind's configuration file, or None if none is configured."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,26 +84,27 @@ class Resource:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Kind(Generic[Value]):
-    """A kind of document.
+    """Declares how one kind of configuration is parsed, validated and applied.
 
     Attributes
     ----------
     read : callable
-        Returns the value of a document, or raises BadInput. It reads no clock: a later leader has to accept the same.
+        Parses a document, or raises `BadInput`. It must not read a clock, so that a later leader accepts the same
+        input.
     apply : callable
-        Brings the machine in line with the documents in force. Called in the control loop of every replica: before running
-        gangs are adopted if the kind has documents, and after each change. Any object may have been deleted.
+        Updates the decision machine from the accepted documents. Every replica's control loop calls it before adopting
+        running gangs if the kind has documents, and after each change, including deletions.
     option : str
-        The setting that names a file of this kind; "" for none.
+        The setting that names a file of this kind, or "".
     is_file : callable
-        Whether a value of that setting is a path.
+        Returns whether a value of that setting is a path.
     check : callable
-        Gets an object's name and value and the other objects in force; raises BadInput if they contradict each other.
-        The webhook may not know an object yet that was applied a moment ago, so a missing one is no contradiction.
+        Takes an object's name and value and the other accepted objects, and raises `BadInput` on a conflict. A missing
+        object is no conflict, because the webhook's cache may lag.
     admit : callable
-        For the webhook only, on any replica: returns warnings, or raises BadInput.
+        Extra validation in the webhook only, on any replica. Returns warnings, or raises `BadInput`.
     status : callable, optional
-        Returns further fields of an accepted object's status; ``conditions`` need no ``lastTransitionTime``.
+        Returns extra status fields for an accepted object. Conditions need no `lastTransitionTime`.
     """
 
     name: str
@@ -117,16 +118,11 @@ class Kind(Generic[Value]):
     status: Callable[[Loop, str, Value], Mapping[str, Any]] | None = None
 
     def read_object(self, name: str, spec: object) -> Value:
-        """Return the value of a custom resource.
-
-        Raises
-        ------
-        BadInput
-        """
+        """Parse and validate the spec of a custom resource. Raises `BadInput`."""
         content = {"apiVersion": names.API_VERSION, "kind": self.name, "metadata": {"name": name}, "spec": spec}
         return self.read(document.of(f"{self.name} {name}", content, DocumentError))
 
     def refusal(self, name: str, error: bad_input.BadInput) -> str:
-        """Return the message of an error about an object, which names that object."""
+        """Format a validation error, filling in the object's kind and name if the error has no location."""
         error.file = error.file or f"{self.name} {name}"
         return str(error)

@@ -1,4 +1,4 @@
-"""Which version of each custom resource of one kind is in force."""
+"""Track the last accepted version of each custom resource of one kind."""
 
 import contextlib
 from collections.abc import Iterable, Mapping
@@ -17,7 +17,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Version(Generic[Value]):
-    """A spec that the reader has accepted."""
+    """An accepted version of a custom resource's spec, with its parsed value."""
 
     uid: str
     generation: int
@@ -27,14 +27,14 @@ class Version(Generic[Value]):
 
 @dataclass(slots=True, eq=False)
 class Objects(Generic[Value]):
-    """The objects of one kind.
+    """The validation state of all custom resources of one kind.
 
     Attributes
     ----------
     accepted : dict of name to Version
-        The oldest object first.
+        Each object's last accepted version, oldest object first.
     problems : dict of name to str
-        Why the present spec of an object is refused.
+        Why an object's current spec is rejected.
     """
 
     kind: interfaces.Kind[Value]
@@ -42,16 +42,16 @@ class Objects(Generic[Value]):
     problems: dict[str, str] = field(default_factory=dict)
 
     def values(self) -> dict[str, Value]:
-        """Return the values in force by name."""
+        """Return the parsed value of each object's accepted version, by name."""
         return {name: version.value for name, version in self.accepted.items()}
 
     def evaluate(self, items: Iterable[JsonDict]) -> None:
-        """Begin with the versions that were in force, and replace each by the present one if that is acceptable."""
+        """Validate the current objects and update `accepted` and `problems`. An invalid one keeps its last good version."""
         present = {item["metadata"]["name"]: item for item in sorted(items, key=_age)}
         accepted = {name: last for name, item in present.items() if (last := self._last(name, item))}
         problems: dict[str, str] = {}
         pending = [name for name in present if name not in accepted or not _is_present(accepted[name], present[name])]
-        while True:  # one that is accepted may resolve the contradiction of an older one
+        while True:  # accepting one object may resolve an older object's conflict
             problems = {name: why for name in pending if (why := self._accept(name, present[name], accepted))}
             if len(problems) == len(pending):
                 break
@@ -65,14 +65,14 @@ class Objects(Generic[Value]):
         self.accepted, self.problems = {name: accepted[name] for name in present if name in accepted}, problems
 
     def _accept(self, name: str, item: JsonDict, accepted: dict[str, Version[Value]]) -> str:
-        """Put the present spec of an object in force, or return why not."""
+        """Validate an object's current spec and store it in `accepted`. Return the error message, or "" on success."""
         metadata, spec = item["metadata"], spec_of(item)
         try:
             value = self.kind.read_object(name, spec)
             self.kind.check(name, value, {other: each.value for other, each in accepted.items() if other != name})
         except bad_input.BadInput as error:
             return self.kind.refusal(name, error)
-        except Exception as error:  # a defect of a reader would end every replica for as long as the object exists
+        except Exception as error:  # a parser bug must not crash-loop every replica
             log.exception("document not read", kind=self.kind.name, name=name)
             return f"{self.kind.name} {name}: can't be read ({type(error).__name__}); the scheduler's log has the cause"
         accepted[name] = Version(metadata["uid"], metadata.get("generation", 0), spec, value)
@@ -91,7 +91,6 @@ class Objects(Generic[Value]):
 
 
 def spec_of(item: Mapping[str, Any]) -> JsonDict:
-    """Return the spec of an object, which may have none."""
     return item.get("spec") or {}
 
 

@@ -13,11 +13,11 @@ KINDS: tuple[interfaces.Kind[Any], ...] = (
     scoring.KIND,
     reservations.KIND,
 )
-"""In the order in which they are applied."""
+"""All kinds, in the order in which they are applied."""
 
 RESOURCES = {kind: kind.resource for kind in KINDS if kind.resource is not None}
 
 WATCHED = tuple(
     mirror.Kind(each.name, (each.path(),), mirror.raw, spare=True, binding=True) for each in RESOURCES.values()
 )
-"""Spare: a scheduler that was upgraded before its CRDs and RBAC permissions has to start."""
+"""These watches are optional (`spare`), so that a scheduler upgraded before its CRDs and RBAC can still start."""

@@ -11,13 +11,13 @@ from scheduler.documents import condition_reasons, definitions, in_force, interf
 from scheduler.writer import fenced_client
 
 REFRESH_S = 5.0
-"""Between two looks at what a kind adds to the status, and between two tries of a write."""
+"""The interval for refreshing kind-specific status fields and retrying failed writes."""
 
 log = structlog.get_logger()
 
 
 async def keep(api: fenced_client.FencedClient, loop: interfaces.Loop, documents: in_force.Documents) -> None:
-    """Write each status that differs, until cancelled."""
+    """Keep the status of all muster.dev configuration resources up to date, until cancelled."""
     said: set[str] = set()
     while True:
         documents.updated.clear()
@@ -43,7 +43,10 @@ async def keep(api: fenced_client.FencedClient, loop: interfaces.Loop, documents
 
 
 async def _write(api: fenced_client.FencedClient, path: str, kind: str, item: JsonDict, wanted: JsonDict) -> str:
-    """Write over the version that was evaluated, so that a former leader can't undo anything; return a problem or ""."""
+    """Update an object's status, and return an error message or "". Conflicts and deleted objects are ignored.
+
+    The write is conditional on the evaluated resource version, so a former leader cannot undo newer changes.
+    """
     try:
         await api.replace(path, item | {"kind": kind, "status": wanted})
     except (errors.Conflict, errors.NotFound):
@@ -78,7 +81,8 @@ def status(loop: interfaces.Loop, evaluated: objects.Objects[Any], item: JsonDic
             fields |= {key: value for key, value in own.items() if value is not None}
     before = (item.get("status") or {}).get("conditions") or ()
     since = {(each["type"], each["status"]): each.get("lastTransitionTime") for each in before}
-    by_type = {each["type"]: each for each in (condition, *fields.get("conditions", ()))}  # a kind may refuse too
+    # a kind may override Accepted
+    by_type = {each["type"]: each for each in (condition, *fields.get("conditions", ()))}
     if problem:
         by_type[definitions.ACCEPTED] = condition
     fields["conditions"] = [

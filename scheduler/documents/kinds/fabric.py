@@ -5,7 +5,7 @@ from scheduler.documents import interfaces
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, _now: float) -> None:
-    """Have the topology compiled again; the machine gets it as any other change of the nodes."""
+    """Apply the `--fabric` file, and mark the topology for recompilation if it changed."""
     loop.known.fleet_changed |= loop.known.live.set_paths(in_force.file(KIND) or node_domains.Paths())
 
 

@@ -17,10 +17,10 @@ from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.policies import reservation_documents
 
 NAMED = 64
-"""Gangs that a status names."""
+"""The maximum number of gangs in `status.blockedBy`."""
 
 LATE_S = 600.0
-"""A start that is longer ago is taken for a mistake in the date or the time zone."""
+"""A start further in the past than this is treated as a mistake in the date or time zone."""
 
 
 class Status(pydantic.BaseModel):
@@ -56,7 +56,7 @@ RESOURCE = interfaces.Resource(
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """Give the machine all reservations."""
+    """If the Reservations changed, send them to the decision machine, with the bookings stored in their status."""
     wanted = list(in_force.objects(KIND).values())
     if wanted != [replace(each.wanted, recorded=None) for each in loop.machine.calendar.entries.values()]:
         for each in wanted:
@@ -75,17 +75,19 @@ def _recorded(loop: interfaces.Loop, name: str) -> Booking | None:
 
 
 def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequence[str]:
-    """Warn of a reservation that would be refused now. It is stored all the same: the conflict may be deleted next.
+    """Return admission warnings for a Reservation that has ended, names an unknown tenant, or cannot be booked now.
+
+    It is still admitted, because a conflicting Reservation may be deleted next.
 
     Raises
     ------
     BadInput
-        Its start is in the past, and it would evict gangs before anybody has read a warning.
+        Its start is in the past, so it would evict gangs before anyone could read a warning.
     """
     machine, today = loop.machine, timestamps.now()
     if wanted.end <= today:
         return [f"it has ended already, at {calendar_messages.moment(wanted.end)}"]
-    entry = None  # while the machine does not have the labels
+    entry = None  # stays None until the selector's node labels are indexed
     if not (loop.known.look_for(node_admission.Admission(wanted.selector)) or loop.known.fleet_changed):
         entry = calendars.try_out(machine, wanted, today - loop.clock())
     before = machine.calendar.entries.get(wanted.name)
@@ -110,7 +112,7 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
 
 
 def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Mapping[str, Any]:
-    """Return the booking, whether the cluster has what the spec asks for, and whether the nodes are free."""
+    """Return a Reservation's status fields: its phase, booked nodes, blocking gangs and conditions."""
     state = calendar_states.of(loop.machine, loop.machine.calendar.entries[name], loop.clock())
     reason, words = str(state.phase), state.message
     if state.phase == "Active" and not state.tenant and (used := calendars.in_use(loop.machine, state.nodes)):

@@ -9,19 +9,19 @@ from scheduler.policies import scoring_documents
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """Give the machine the policies, and whom each is for."""
+    """Send the scoring policies and their scopes to the decision machine if they changed."""
     assignment = scoring_documents.assignment(in_force.objects(KIND).values(), in_force.file(KIND))
     if assignment != loop.machine.scoring.assignment:
         loop.reconfigure(events.PoliciesChanged(assignment), now)
 
 
 def check(_name: str, value: scoring_documents.Scoped, others: Mapping[str, scoring_documents.Scoped]) -> None:
-    """Refuse a second policy for the cluster, or for a tenant."""
+    """Raise `DocumentError` if another policy is already the default for the cluster or for the same tenant."""
     scoring_documents.check_scope(value, others.values(), interfaces.DocumentError)
 
 
 def admit(_loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
-    """Warn of a policy that is nobody's default: the same document is the cluster's for ``--policy``."""
+    """Warn if a policy is the default for neither the cluster nor a tenant, though it would be as a `--policy` file."""
     if value.cluster or value.tenants:
         return []
     return [f"{name} is only for workloads that name it; for the whole cluster set spec.appliesTo.cluster: true"]

@@ -50,14 +50,14 @@ class Status(pydantic.BaseModel):
 
 
 def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> None:
-    """Give the machine the tenants."""
+    """Send the accepted Tenants to the decision machine if they changed."""
     tenants = tuple(tenant for _, tenant in sorted(in_force.objects(KIND).items()))
     if tenants != loop.machine.config.tenants:
         loop.reconfigure(events.TenantsChanged(tenants), now)
 
 
 def check(name: str, tenant: specs.Tenant, others: Mapping[str, specs.Tenant]) -> None:
-    """Refuse a parent that closes a cycle."""
+    """Raise `DocumentError` if the tenant's `spec.parent` would create a cycle."""
     path = [name]
     while (parent := others[path[-1]].parent if path[1:] else tenant.parent) in others and parent not in path:
         path.append(parent)
@@ -67,7 +67,7 @@ def check(name: str, tenant: specs.Tenant, others: Mapping[str, specs.Tenant]) -
 
 
 def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
-    """Warn of what the status would report. A missing parent is left to the status: it may be in the same file."""
+    """Return admission warnings for a Tenant's problems, except a missing parent, which may be applied next."""
     machine = loop.machine
     tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
     tree = tenant_trees.resolve(machine.config.quotas, tenants, cluster_models.of(machine.scoring.topology))
@@ -80,7 +80,7 @@ def admit(loop: interfaces.Loop, name: str, tenant: specs.Tenant) -> list[str]:
 
 
 def status(loop: interfaces.Loop, name: str, _tenant: specs.Tenant) -> dict[str, Any]:
-    """Return the figures of a tenant, and whether its gangs can start."""
+    """Return a Tenant's status fields: its quota, usage, fair share and `Active` condition."""
     ledger = loop.machine.ledger
     if name not in ledger.quotas:
         return {}
@@ -120,7 +120,7 @@ def _number(value: float) -> float:
 
 
 def _coarse(value: float) -> float:
-    """Round to two digits, and to a tenth at least: time alone changes the value, and each change is a write."""
+    """Round to two significant digits and at most one decimal, so that decaying values cause fewer status writes."""
     return _number(float(f"{round(value, 1):.2g}"))
 
 
