@@ -222,9 +222,13 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
         gang = tracked.workload.gang
         if gang is None:
             continue
-        holders = tracked.placement.grants if tracked.placement else tracked.plan.pods if tracked.plan else ()
-        if holders:
-            milli[gang.tenant] += quotas.gpu_milli(gangs.first(gang, len(holders)))
+        placed = 0
+        if tracked.placement:
+            placed = len(tracked.placement.grants)
+        elif tracked.plan:
+            placed = len(tracked.plan.pods)
+        if placed:
+            milli[gang.tenant] += quotas.gpu_milli(gangs.first(gang, placed))
             running[gang.tenant] += 1
         else:
             waiting[gang.tenant] += 1

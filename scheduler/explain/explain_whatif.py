@@ -113,19 +113,14 @@ class Trial:
                 gang = replace(gang, name=name, parents=tuple(parents))
             refused = machine.ledger.refusal(gang) or without_leader
             self.refusals.append(refused)
-            story, opened = _tried(machine, gang, starts=refused is None), None
-            why = refused or story.decision
-            waits = isinstance(why, reasons.Rejection) and not (why.permanent or without_leader)
+            story = _tried(machine, gang, starts=refused is None)
+            waits = _is_temporary(refused or story.decision) and not without_leader
             if waits and time.monotonic() < end and (evicted := _evicted(machine, gang)):
                 self.searches.append(Search(story, evicted, evicts=True))
-                continue
-            if (
-                isinstance(story.decision, reasons.Rejection)
-                and not story.decision.permanent
-                and time.monotonic() < end
-            ):
-                opened = self._opened(machine, machine.ledger.startable(gang))
-            self.searches.append(Search(story, opened))
+            elif _is_temporary(story.decision) and time.monotonic() < end:
+                self.searches.append(Search(story, self._opened(machine, machine.ledger.startable(gang))))
+            else:
+                self.searches.append(Search(story))
 
     def _beside_leader(self, asked: manifest.ManifestGang) -> tuple[gangs.Gang, reasons.Rejection | None]:
         """Confine a follower gang to the domain in which this trial placed its leader.
@@ -197,7 +192,7 @@ class Trial:
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
             links_assumed=bool(place and place.links_assumed),
-            text=gang_messages.placed(place) if place else refusal_messages.text(why) if why else "",
+            text=_outcome_text(place, why),
             roles=explain_gangs.roles(gang),
             members=names.members(asked, place) if place else [],
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],
@@ -206,6 +201,17 @@ class Trial:
             needs_to_go=opened,
             policy=story.policy,
         )
+
+
+def _is_temporary(decision: placements.Placement | reasons.Rejection) -> bool:
+    """Return whether a decision is a rejection that is not permanent."""
+    return isinstance(decision, reasons.Rejection) and not decision.permanent
+
+
+def _outcome_text(placement: placements.Placement | None, rejection: reasons.Rejection | None) -> str:
+    if placement:
+        return gang_messages.placed(placement)
+    return refusal_messages.text(rejection) if rejection else ""
 
 
 def _asked(machine: decision_machine.Machine, gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
@@ -380,8 +386,10 @@ def clearing(
     `evicts` is whether the leader would perform it. If None, that is inferred from priorities and configuration.
     """
     lower = gang.preempts and all(victim.gang.priority < gang.priority for victim in clearing.victims)
+    if evicts is None:
+        evicts = lower and explainer.loop.machine.config.preempt
     return answer_types.Clearing(
-        allowed=lower and explainer.loop.machine.config.preempt if evicts is None else evicts,
+        allowed=evicts,
         gangs=[
             answer_types.Victim(
                 gang=victim.gang.name, tenant=victim.gang.tenant, priority=victim.gang.priority, gpus=victim.gang.gpus

@@ -326,8 +326,10 @@ def _measure(document: object) -> None:
     count, level = 0, [document]
     for _ in range(MAX_DEPTH):
         below: list[Any] = []
-        for gang in level:
-            children = gang.values() if isinstance(gang, dict) else gang if isinstance(gang, list) else ()
+        for value in level:
+            if not isinstance(value, (dict, list)):
+                continue
+            children = value.values() if isinstance(value, dict) else value
             count += len(children)
             if count > MAX_VALUES:
                 raise _bad(f"has more than {MAX_VALUES} values", remedy="send fewer objects at a time")

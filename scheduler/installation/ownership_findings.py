@@ -114,7 +114,8 @@ def other_schedulers(schedulers: Mapping[str, int], policy: bool) -> Finding:
     known = sorted(
         {device_protection.IGNORE_TAINTS[name] for name in schedulers if name in device_protection.IGNORE_TAINTS}
     )
-    ignoring = f"{' and '.join(known)} {'ignores' if len(known) == 1 else 'ignore'} device taints. " if known else ""
+    verb = "ignores" if len(known) == 1 else "ignore"
+    ignoring = f"{' and '.join(known)} {verb} device taints. " if known else ""
     remains = (
         "is refused owned devices, but may choose them again and again, so that its pods stay Pending; it allocates devices "
         "that are not owned, faulty ones too"

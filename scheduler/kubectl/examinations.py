@@ -57,7 +57,8 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
         installation_preview.table(paper, answer["changes"])
     paper.line()
     if installed:
-        paper.line(f"{faults} {'part is' if faults == 1 else 'parts are'} broken." if faults else "Nothing is broken.")
+        parts_are = "part is" if faults == 1 else "parts are"
+        paper.line(f"{faults} {parts_are} broken." if faults else "Nothing is broken.")
     else:
         verdict = (
             "Resolve what is marked BROKEN, and run this command again."

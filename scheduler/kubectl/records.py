@@ -58,7 +58,12 @@ async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client
     member = next((_member(member) for member in _planned(placed) if member["uid"] == uid), None) if placed else None
     history = await _events(api, namespace, [name])
     node = spec.get("nodeName") or ""
-    text = f"it runs on {node}" if node else history[-1]["text"] if history else "no Event mentions it"
+    if node:
+        text = f"it runs on {node}"
+    elif history:
+        text = history[-1]["text"]
+    else:
+        text = "no Event mentions it"
     return {
         "by": BY,
         "namespace": namespace,

@@ -61,7 +61,8 @@ class Paper:
 
 def clean(text: str) -> str:
     """Sanitize text for a terminal: newlines and tabs become spaces, and other unprintable characters become "?"."""
-    return "".join(character if character.isprintable() else " " if character in "\n\t" else "?" for character in text)
+    one_line = text.replace("\n", " ").replace("\t", " ")
+    return "".join(character if character.isprintable() else "?" for character in one_line)
 
 
 def _cell(value: object) -> Text:

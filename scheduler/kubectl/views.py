@@ -176,7 +176,12 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         if at:
             paper.line()
         never = (gang["refusal"] or {}).get("permanent")
-        fits = "would fit now" if gang["fits"] else "can never fit" if never else "would not fit now"
+        if gang["fits"]:
+            fits = "would fit now"
+        elif never:
+            fits = "can never fit"
+        else:
+            fits = "would not fit now"
         style = "bold green" if gang["fits"] else "bold red"
         paper.line(f"{gang['kind']} {gang['namespace']}/{gang['name']}: {fits}", style)
         others = reasons.counted(gang["ahead"] or 0, "gang waits", "gangs wait")

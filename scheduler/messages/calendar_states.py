@@ -49,11 +49,19 @@ def of(state: machine_state.MachineState, entry: reserved_capacity.Entry, now: f
     terms, fleet, nodes = booking or entry.wanted, state.scoring.topology, booking.nodes if booking else ()
     reserved = state.reservations.of(reserved_capacity.Purpose.CALENDAR).get(name)
     staying = tuple(calendars.staying(state, reserved, now)) if reserved else ()
-    phase: Phase = "Scheduled" if today < terms.start else "Blocked" if staying else "Active"
+    phase: Phase
+    if terms.end <= today:
+        phase = "Ended"
+    elif not booking:
+        phase = "Refused"
+    elif today < terms.start:
+        phase = "Scheduled"
+    else:
+        phase = "Blocked" if staying else "Active"
     refusal = wording.describe([entry.refusal]) if entry.refusal else ""
     return State(
         name,
-        "Ended" if terms.end <= today else phase if booking else "Refused",
+        phase,
         calendar_messages.moment(terms.start),
         calendar_messages.moment(terms.end),
         terms.tenant,

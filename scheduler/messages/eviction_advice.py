@@ -137,13 +137,12 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     elif machine.never(replace(gang, min_member=0)) is not None:
         yield Cause.of("NeverAllPods", size=gang.size)
         return
-    would_evict, larger = (
-        machine.config.preempt and any(each.pod.place for each in members),
-        replace(larger, min_member=0),
-    )
+    would_evict = machine.config.preempt and any(each.pod.place for each in members)
+    larger = replace(larger, min_member=0)
     if would_evict and batch_pod_groups.preempts_only_to_minimum((each.pod for each in members[:1]), wait.objects):
         weaker = preemptible_gangs.names(machine, larger)
-        yield from [Cause("NoPreemptionAboveMinimum")] if weaker and _fits_without(machine, larger, weaker) else ()
+        if weaker and _fits_without(machine, larger, weaker):
+            yield Cause("NoPreemptionAboveMinimum")
 
 
 def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -184,7 +183,9 @@ def _borrowers(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     every = {other.name for other in borrowed} | {each.gang.name for each in machine.held if each.ending}
     if not names or not _fits_without(machine, gang, every):
         return
-    if not (every - names if lacks_quota else _fits_without(machine, gang, every - names)):
+    evictable = every - names
+    eviction_helps = bool(evictable) if lacks_quota else _fits_without(machine, gang, evictable)
+    if not eviction_helps:
         yield Cause.of("BorrowersStay", names=tuple(sorted(names)))
 
 
@@ -202,8 +203,10 @@ def _cooling(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         (each.gang.name, wait.epoch_s + each.started_at + machine.limits(each.gang).min_runtime_s) for each in young
     )
     if (ends or until) and _fits_without(machine, gang, names):
-        yield from [Cause.of("Cooldown", ends=tuple(ends))] if ends else ()
-        yield from [Cause.of("MinRuntime", ends=tuple(until))] if until else ()
+        if ends:
+            yield Cause.of("Cooldown", ends=tuple(ends))
+        if until:
+            yield Cause.of("MinRuntime", ends=tuple(until))
 
 
 def _on_its_nodes(

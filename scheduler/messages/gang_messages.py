@@ -570,7 +570,8 @@ def asks(request: requests.PodRequest) -> str:
         requests.RequestKind.SHARE: f"{times}{request.gpu_milli / 1000:g} GPU{models}",
         requests.RequestKind.WHOLE: f"{request.gpus} GPU{'' if request.gpus == 1 else 's'}{models}",
     }[request.kind]
-    nics = f"{request.nics} NIC{'' if request.nics == 1 else 's'}" if request.nics else ""
+    nic_unit = "NIC" if request.nics == 1 else "NICs"
+    nics = f"{request.nics} {nic_unit}" if request.nics else ""
     rest = (f"{count} {kind}" for kind, count in request.accelerators)
     cpu, memory = f"{request.cpu_milli / 1000:g} CPU", f"{request.memory_mib} MiB"
     return ", ".join(part for part in (gpus, nics, *rest, cpu, memory) if part)

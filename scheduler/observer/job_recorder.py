@@ -129,7 +129,8 @@ class JobRecorder:
                 continue
             # An operator's gang shrinks as its pods succeed, so its first shape stands.
             stage, intact = stages.get(job.gang), not any(run.end_s for run in job.runs)
-            if shape := self.shapes.of_stage(stage) if stage and intact else None:
+            shape = self.shapes.of_stage(stage) if stage and intact else None
+            if shape:
                 job.shape = shape
             elif len(own) > job.shape.pods:
                 job.shape = self.shapes.of_pods(identity, own)

@@ -202,12 +202,19 @@ def rows(jobs: Iterable[Job], open_until_s: int = 0) -> bytes:
 def _row(job: Job, open_until_s: int) -> dict[str, object]:
     end_s = open_until_s or job.end_s
     first_start_s = min((run.start_s for run in job.runs), default=0)
-    state = JobState.RUNNING if job.last_start_s else JobState.WAITING if job.queued_s else JobState.SUSPENDED
+    if not open_until_s:
+        state = JobState.ENDED
+    elif job.last_start_s:
+        state = JobState.RUNNING
+    elif job.queued_s:
+        state = JobState.WAITING
+    else:
+        state = JobState.SUSPENDED
     return msgspec.structs.asdict(job.shape) | {
         "name": job.name,
         "submit_s": job.submit_s,
         "duration_s": max(0, end_s - (job.last_start_s or first_start_s or end_s)),
-        "state": state if open_until_s else JobState.ENDED,
+        "state": state,
         "eligible_s": job.queued_s or "",
         "first_start_s": first_start_s or "",
         "start_s": job.last_start_s or "",
@@ -220,7 +227,9 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
 def _cell(value: object) -> object:
     """Sanitize a CSV cell: replace unprintable characters, escape spreadsheet formulas, and write booleans as 0 or 1."""
     if isinstance(value, str):
-        text = value if value.isprintable() else "".join(each if each.isprintable() else "?" for each in value)
+        text = value
+        if not value.isprintable():
+            text = "".join(each if each.isprintable() else "?" for each in value)
         return _FORMULA.sub(r"\1'\2", text)
     return int(value) if isinstance(value, bool) else value
 

@@ -121,7 +121,9 @@ class AdmissionVerdict:
     @property
     def outcome(self) -> str:
         """The outcome label for metrics: `denied`, `gated` or `left` (not gated)."""
-        return "denied" if self.denied else "gated" if self.stamp or self.accompanies else "left"
+        if self.denied:
+            return "denied"
+        return "gated" if self.stamp or self.accompanies else "left"
 
 
 def untraced(decision_id: str, given: str) -> str:

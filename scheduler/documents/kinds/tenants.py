@@ -58,9 +58,10 @@ def apply(loop: interfaces.Loop, in_force: interfaces.InForce, now: float) -> No
 
 def check(name: str, tenant: specs.Tenant, others: Mapping[str, specs.Tenant]) -> None:
     """Raise `DocumentError` if the tenant's `spec.parent` would create a cycle."""
-    path = [name]
-    while (parent := others[path[-1]].parent if path[1:] else tenant.parent) in others and parent not in path:
+    path, parent = [name], tenant.parent
+    while parent in others and parent not in path:
         path.append(parent)
+        parent = others[parent].parent
     if parent == name:
         problem = f"the parents form a cycle, {' -> '.join((*path, name))}"
         raise interfaces.DocumentError(problem, field="spec.parent", remedy="name another parent, or none")

@@ -56,7 +56,12 @@ class FleetMap:
         is_known = before == name and number.isdecimal() and int(number) <= self.version
         # Behind a proxy, a client that follows the leader sometimes reaches a standby, which sends it no changes.
         whole = not is_known and (loop.leads or not since)
-        after = int(number) if is_known else -1 if whole else self.version
+        if is_known:
+            after = int(number)
+        elif whole:
+            after = -1
+        else:
+            after = self.version
         changed = np.flatnonzero(self._changed > after)
         shows = explainer.readable.shows
         hidden = [number for gang, (number, _, _) in self._gangs.items() if not shows(gang)]

@@ -25,6 +25,7 @@ def overview(
     lines = [explainer.line(tracked) for tracked in waiting[:most]]
     ledger = loop.machine.ledger
     quotas = {name: quota for name, quota in ledger.quotas.items() if not ledger.tree[name].has_children}
+    default_quota = 0 if quotas else None
     uses, shown = {tenant.tenant: tenant for tenant in top.tenants}, explainer.tenants()
     unplanned, shows = {tracked.key for tracked in waiting}, explainer.readable.shows
     held = (each for each in fleet_maps.current_placements(explainer) if shows(each.gang.name))
@@ -40,8 +41,8 @@ def overview(
                 gpu_milli=uses[name].gpu_milli if name in uses else 0,
                 running=uses[name].running if name in uses else 0,
                 waiting=uses[name].waiting if name in uses else 0,
-                quota=quotas[name].nominal if name in quotas else 0 if quotas else None,
-                borrow=quotas[name].borrow if name in quotas else 0 if quotas else None,
+                quota=quotas[name].nominal if name in quotas else default_quota,
+                borrow=quotas[name].borrow if name in quotas else default_quota,
             )
             for name in sorted({*uses, *(quotas if shown is None else shown & quotas.keys())})
         ],

@@ -69,7 +69,9 @@ class FilterVerdict:
     def outcome(self) -> str:
         """Whether `all`, `some` or `none` of the nodes fit. An empty list gives `none`."""
         fitting = len(self.names) if self.causes is None else int(np.count_nonzero(self.causes == FITS))
-        return "none" if not fitting else "all" if fitting == len(self.names) else "some"
+        if not fitting:
+            return "none"
+        return "all" if fitting == len(self.names) else "some"
 
     def encoded(self) -> bytes:
         """Encode the result as a JSON filter response."""
