@@ -15,6 +15,7 @@ import click
 import psutil
 
 from tests.testbed import build, homes, serve, versions
+from tests.testbed.controllers import keda_programs
 from tests.testbed.fleet import presets
 from tests.testbed.machine import cgroups, doctor, process
 
@@ -29,7 +30,7 @@ def main() -> None:
 
 @main.command()
 @NAME
-@click.option("--kubernetes", default=versions.NEWEST, show_default=True, help="1.37.2, or the floor 1.34.4.")
+@click.option("--kubernetes", default=versions.NEWEST, show_default=True, help="1.37.2, or the floor 1.34.3.")
 @click.option("--nodes", default=2, show_default=True, type=click.IntRange(0, 8), help="Real nodes; they need root.")
 @click.option(
     "--fleet",
@@ -131,11 +132,17 @@ def env(name: str) -> None:
 
 
 @main.command("build")
-def build_command() -> None:
-    """Build all parts that tests need, which takes half an hour the first time."""
+@click.option("--proofs", is_flag=True, help="Build only the parts that the tests of CI need.")
+def build_command(proofs: bool) -> None:
+    """Install or compile the parts that tests need, unless the cache has them."""
+    report = _elapsed()
     try:
-        for version in versions.ASSUMED:
-            build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=_elapsed())
+        build.everything(versions.NEWEST, ("kueue", "jobset", "lws", "helm"), real=True, report=report)
+        build.wheel("envoy", "envoy", report)
+        if not proofs:
+            for version in versions.ASSUMED:
+                build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
+            keda_programs.folder(report)
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error
 

@@ -12,7 +12,7 @@ HERE = Path(__file__).parent
 HARNESS = HERE / "harness"
 LOCKS = HARNESS / "locks"
 PINS = tomllib.loads((HERE / "versions.toml").read_text())
-NEWEST, FLOOR, NEXT = "1.37.2", "1.34.4", "1.38.0-beta.0"
+NEWEST, FLOOR, NEXT = "1.37.2", "1.34.3", "1.38.0-beta.0"
 ASSUMED = [NEWEST, FLOOR, *([NEXT] if os.environ.get("MUSTER_NEXT") else [])]
 """Where our assumptions about Kubernetes are asked; the next version takes 10 to 20 minutes to build."""
 

@@ -71,7 +71,7 @@ class Bench:
         return {
             "kubernetes": self.version,
             "etcd": versions.locked(f"kubernetes-{self.version}", "go.etcd.io/etcd/server/v3"),
-            "kwok": versions.locked("kwok", "sigs.k8s.io/kwok"),
+            "kwok": versions.locked("controllers", "sigs.k8s.io/kwok"),
             "feature gates": ", ".join(versions.kubernetes(self.version).gates),
         }
 

@@ -111,6 +111,6 @@ def parts() -> dict[str, str]:
     """Return the versions of the rivals."""
     return {
         "kubernetes": versions.NEWEST,
-        "kueue": versions.locked("kueue", "sigs.k8s.io/kueue"),
+        "kueue": versions.locked("controllers", "sigs.k8s.io/kueue"),
         "volcano": versions.locked("volcano", "volcano.sh/volcano"),
     }

@@ -21,8 +21,6 @@ PROGRAMS = ("operator", "adapter")
 SCALERS = ("scaler", "external_scaler", "cpu_memory_scaler", "kubernetes_workload_scaler", "kubernetes_resource_scaler")
 """Files of its package `scalers` that stay."""
 
-ENVIRONMENT = {"CGO_ENABLED": "0", "GOFLAGS": "-buildvcs=false", "GOTOOLCHAIN": "local", "GOWORK": "off"}
-
 
 def folder(report: build.Report = print) -> Path:
     """Return where the programs are, and KEDA's own manifests in ``config``; build them unless the cache has them."""
@@ -71,7 +69,7 @@ def _trim(source: Path) -> None:
 
 
 def _run(argv: list[str], inside: Path) -> str:
-    done = subprocess.run(argv, cwd=inside, env=os.environ | ENVIRONMENT, capture_output=True, text=True, check=False)
+    done = subprocess.run(argv, cwd=inside, env=build.go_environment(), capture_output=True, text=True, check=False)
     if done.returncode:
         raise build.CannotBuild(f"KEDA could not be built:\n{done.stderr[-3000:]}")
     return done.stdout
