@@ -21,8 +21,8 @@ BASE ?= main
 LOCKS := requirements/dev.txt $(shell command -v gcc cc clang >/dev/null 2>&1 || echo requirements/compiler.txt)
 UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 
-.PHONY: help setup demo check test test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests reference docs release clean
-.PHONY: stages stage-lint stage-arch stage-types stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
+.PHONY: help setup demo check test test-ci test-all test-cluster durations test-fast test-assumptions test-next nightly lint modules kernels parts fmt types arch bench bench-openb bench-gangs bench-time bench-core bench-stock bench-driver bench-live bench-full bench-assess bench-gateway bench-rivals bench-churn gateway-demo envoy-gateway test-live test-install test-console ai-evidence cluster cluster-demo cluster-down mutation lock protos former-names images manifests reference docs release clean
+.PHONY: stages stage-lint stage-arch stage-types stage-collection stage-released stage-quick-computing stage-quick-waiting stage-computing stage-waiting stage-installation stage-testbed
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  %-17s %s\n", $$1, $$2}'
@@ -53,29 +53,46 @@ check: $(STAMP) ## within a minute: lint, import contracts, the tests of the fol
 
 test: stages ## lint, import contracts, types and the quick tests; needs no Go, no root and no other program
 
-test-cluster: stages ## tests with real clusters and other programs, and slow ones; needs root
+test-ci: stages ## what CI adds to `make test`: known regressions, and proofs on real parts; needs root
 
-# tests/stages.py gives each test one stage. `make test test-cluster` overlaps the stages of both targets.
-STAGES.test := lint arch types quick-waiting quick-computing
-STAGES.test-cluster := installation waiting computing testbed
-STAGES = $(foreach goal,$(MAKECMDGOALS),$(STAGES.$(goal)))
+test-all: stages ## every test; ONLY="tests/gang tests/live" limits it to folders; needs root
+
+test-cluster: stages ## every test that `make test` leaves out; needs root
+
+test-fast: stages ## the tests of `make test`, without lint and types
+
+# tests/stages.py gives each test one tier and one stage. Several targets in one command share their stages.
+TIERS.test := quick
+TIERS.test-fast := quick
+TIERS.test-ci := ci
+TIERS.test-cluster := ci long
+TIERS.test-all := quick ci long
+TIERS := $(or $(sort $(foreach goal,$(MAKECMDGOALS),$(TIERS.$(goal)))),$(TIERS.test-all))
+STATIC := $(if $(ONLY),,$(if $(filter test test-all,$(MAKECMDGOALS)),lint arch types))
+STAGES := $(STATIC) collection computing waiting released $(if $(filter-out quick,$(TIERS)),testbed installation)
+FOLDERS := $(or $(ONLY:/=),scheduler simulator dra_driver muster_gateway tests)
+RELEASED := $(if $(filter tests,$(FOLDERS)),tests/released,$(filter tests/released%,$(FOLDERS)))
+PARTS := $(if $(filter-out quick,$(TIERS)),parts)
+KERNELS := $(if $(filter long,$(TIERS)),$(if $(filter tests tests/simulator% tests/bench%,$(FOLDERS)),kernels))
 
 # Each stage records its result instead of failing, so that one failure hides no later stage.
 stages: $(STAMP)
 	@mkdir -p build/stages build/junit && rm -f $(foreach name,$(STAGES),build/stages/$(name).* build/junit/$(name).xml)
-	@$(MAKE) --no-print-directory -k -j $(addprefix stage-,$(STAGES)) RECORD_ONLY=1 || true
+	@$(MAKE) --no-print-directory -k -j $(addprefix stage-,$(STAGES)) TIERS="$(TIERS)" RECORD_ONLY=1 || true
 	@echo; code=0; for name in $(STAGES); do \
 	  result=$$(cat build/stages/$$name.result 2>/dev/null || echo 'did not run'); \
 	  printf '== %-16s %s\n' $$name "$$result"; [[ $$result = passed* ]] || code=1; \
 	done; exit $$code
 
-EVERY_TEST := scheduler simulator dra_driver muster_gateway tests
 name = $(@:stage-%=%)
-PYTEST_STAGE = $(BIN)/python -m pytest -q -rs --continue-on-collection-errors --stage=$(name) --junitxml=build/junit/$(name).xml
+PYTEST = $(BIN)/python -m pytest -q -rfEs --continue-on-collection-errors $(addprefix --tier=,$(TIERS))
+PYTEST_FOLDERS = $(PYTEST) -p tests.without_compat --stage-files=build/stages $(filter-out tests/released%,$(FOLDERS))
+# A stage imports only the files that stage-collection has listed for it, and does not start if there are none.
+pytest_stage = { test ! -s build/stages/$(name).files || $(2) $(PYTEST_FOLDERS) --stage=$(name) --junitxml=build/junit/$(name).xml $(1) $(PYTEST_FLAGS); }
 record = echo "$$(test $$code = 0 && echo passed || echo FAILED) in $$SECONDS s" >build/stages/$(name).result; exit $(if $(RECORD_ONLY),0,$$code)
 # One stage at a time prints as it goes; those beside it print their output in one piece, when they end.
 shown = mkdir -p build/stages; printf '\n== %s\n' $(name); $(1) 2>&1 | tee build/stages/$(name).log; code=$${PIPESTATUS[0]}; $(record)
-aside = mkdir -p build/stages; $(1) >build/stages/$(name).log 2>&1; code=$$?; printf '\n== %s\n' $(name); cat build/stages/$(name).log; $(record)
+aside = mkdir -p build/stages; set -o pipefail; { $(1); } >build/stages/$(name).log 2>&1; code=$$?; printf '\n== %s\n' $(name); cat build/stages/$(name).log; $(record)
 
 stage-lint stage-arch: $(STAMP)
 	@$(call aside,$(MAKE) --no-print-directory $(name))
@@ -84,28 +101,33 @@ stage-lint stage-arch: $(STAMP)
 stage-types: $(STAMP)
 	@$(call aside,nice $(BIN)/mypy)
 
-stage-quick-computing: modules
-	@$(call aside,nice $(PYTEST_STAGE) -n 2 --dist worksteal --timeout 1800 tests)
+stage-collection: $(STAMP)
+	@mkdir -p build/stages && rm -f build/stages/*.files
+	@$(call aside,$(if $(filter-out tests/released%,$(FOLDERS)),$(PYTEST_FOLDERS) --collect-only -q | sed '/\.py: [0-9]*$$/d',true))
 
-stage-computing: modules kernels $(filter stage-quick-computing,$(MAKECMDGOALS))
-	@$(call aside,nice $(PYTEST_STAGE) -n 2 --dist worksteal --timeout 1800 tests)
+stage-computing: stage-collection $(KERNELS)
+	@$(call shown,$(call pytest_stage,-n 2 --dist worksteal --timeout 1800,nice))
 
 # Half of their time these tests wait for sockets, timers and programs.
-stage-quick-waiting: modules
-	@$(call shown,$(PYTEST_STAGE) -n 2 --dist worksteal $(EVERY_TEST))
+stage-waiting: stage-collection $(KERNELS) $(PARTS)
+	@$(call aside,$(call pytest_stage,-n 2 --dist worksteal))
 
-stage-waiting: modules kernels parts
-	@$(call aside,$(PYTEST_STAGE) -n 3 --dist worksteal $(EVERY_TEST))
+# This is the only stage that loads the wrappers of scheduler/compat.
+stage-released: stage-collection $(KERNELS)
+	@$(call aside,$(if $(RELEASED),$(PYTEST) --junitxml=build/junit/$(name).xml $(RELEASED),true))
 
-stage-installation: modules parts
-	@$(call aside,$(PYTEST_STAGE) -s tests/installation tests/installation_on_nodes)
+stage-installation: stage-collection parts
+	@$(call aside,$(call pytest_stage,-s))
 
-# Real clusters have leases and time limits of their own: no stage that needs the processor on time runs beside them.
-stage-testbed: modules parts $(filter stage-quick-waiting stage-waiting,$(MAKECMDGOALS))
-	@$(call shown,$(PYTEST_STAGE) -n 3 --dist loadgroup tests)
+# Real clusters have leases and time limits of their own, so they start after the other stage that needs the processor on time.
+stage-testbed: stage-collection parts $(filter stage-waiting,$(MAKECMDGOALS))
+	@$(call aside,$(call pytest_stage,-n 3 --dist loadgroup))
+
+stage-quick-computing stage-quick-waiting:
+	@$(MAKE) --no-print-directory $(subst quick-,,$@) TIERS=quick
 
 durations: $(STAMP) ## after a run of the tests: update the list of those that are too slow for `make test`
-	$(BIN)/python -m tests.durations $(wildcard build/junit/*computing.xml build/junit/*waiting.xml)
+	$(BIN)/python -m tests.durations $(wildcard $(foreach name,computing waiting released,build/junit/$(name).xml))
 
 test-assumptions: $(STAMP) ## what Muster assumes of Kubernetes, on the newest version and on the floor
 	$(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions tests/testbed/test_controllers.py
@@ -114,10 +136,9 @@ test-next: $(STAMP) ## the assumptions on the next Kubernetes too, which is buil
 	MUSTER_NEXT=1 $(BIN)/python -m tests.testbed build
 	MUSTER_NEXT=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions
 
-nightly: $(STAMP) ## new random examples for every property (hours), all end-to-end tests, all kills
-	HYPOTHESIS_PROFILE=nightly $(BIN)/python -m pytest -n 2 --dist worksteal -q -m "not testbed" --timeout 7200 tests
-	MUSTER_TESTBED_REQUIRED=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q --stage=nightly -m "testbed and not installation" tests
-	$(MAKE) test-live test-install
+nightly: $(STAMP) ## `make test-all` with 2,000 new random examples for every property, then `make test-live` (hours)
+	HYPOTHESIS_PROFILE=nightly $(MAKE) test-all PYTEST_FLAGS="--timeout 7200"
+	$(MAKE) test-live
 
 test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and the oldest, and with each branch of the GPU driver
 	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_ROUNDS=200 MUSTER_KILLS=all $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_every_branch.py
@@ -130,9 +151,6 @@ test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHR
 
 ai-evidence: $(STAMP) ## self-test evidence for CNCF's AI conformance; CHECKLIST=FILE is their list for a Kubernetes version
 	$(BIN)/python -m tests.evidence $(CHECKLIST)
-
-test-fast: $(STAMP) ## the tests of `make test`, without lint and types
-	$(BIN)/python -m pytest -n 2 --dist worksteal -q --stage=quick $(EVERY_TEST)
 
 cluster: $(STAMP) ## a real Kubernetes cluster on this machine, left running; UP="--nodes 0 --fleet fleet_500" changes it
 	$(BIN)/python -m tests.testbed up $(UP)
@@ -153,14 +171,13 @@ lint: $(STAMP) ## style
 	$(BIN)/ruff check scheduler simulator dra_driver muster_gateway tests
 	$(BIN)/ruff format --check scheduler simulator dra_driver muster_gateway tests
 
-modules: $(STAMP) # compiled once here, each worker finds them
-	@$(BIN)/python -m pytest --collect-only -qq tests >/dev/null 2>&1 || true
+modules: stage-collection
 
 kernels: $(STAMP) # compiled once here; workers that all did it at once would come near the time limits of their tests
 	@$(BIN)/python -m pytest -qq tests/simulator/test_compiled.py -k "in_pieces or (quick and kueue) or (odd_sizes and easy)" >/dev/null 2>&1 || true
 
 parts: $(STAMP) # of the testbed: a test that had to build them would exceed its time limit; where they can't be built, tests say so
-	@$(BIN)/python -m tests.testbed build || true
+	@$(BIN)/python -m tests.testbed build $(if $(filter long,$(TIERS)),,--proofs) || true
 
 fmt: $(STAMP) ## format and mend what can be mended
 	$(BIN)/ruff check --fix scheduler simulator dra_driver muster_gateway tests

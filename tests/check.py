@@ -82,9 +82,7 @@ class Deadline:
     def left_out(self) -> list[str]:
         folders = Counter(item.path.parent.relative_to(ROOT) for item in self.pending)
         lines = [f"{count} tests in {folder}, for lack of time" for folder, count in sorted(folders.items())]
-        return lines + [f"{self.deselected} tests of these folders that `make test-cluster` runs"] * bool(
-            self.deselected
-        )
+        return lines + [f"{self.deselected} tests of these folders that `make test-all` runs"] * bool(self.deselected)
 
 
 def main() -> int:
@@ -99,7 +97,7 @@ def main() -> int:
     deadline = Deadline(end, names)
     static = ["make", "--silent", "--keep-going", "lint", "arch"]
     with subprocess.Popen(static, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as lint:
-        passed = not paths or deadline.passed(pytest.main(["-q", "--stage=quick", *paths], plugins=[deadline]))
+        passed = not paths or deadline.passed(pytest.main(["-q", "--tier=quick", *paths], plugins=[deadline]))
         output, _ = lint.communicate()
     print(output if lint.returncode else "Lint and import contracts pass.")
     left_out = [

@@ -1,13 +1,12 @@
-"""Assigns each test to exactly one stage. docs/testing.md has the rules in words.
+"""Assigns each test to one tier and one stage. docs/testing.md has the rules in words.
 
-``pytest --stage=NAME`` runs the stages whose names begin so: ``--stage=quick`` is the pytest part of `make test`.
+The tier decides which commands run a test. The stage decides in which process it runs, and beside what.
 """
 
-import collections
-import fnmatch
+import functools
 import inspect
 import os
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
@@ -16,8 +15,8 @@ from tests import durations
 from tests.testbed import build, fixtures
 
 TESTS = Path(__file__).parent
-STAGES = ("quick-waiting", "quick-computing", "waiting", "computing", "testbed", "installation")
-"""Those of CI. The stage ``nightly`` has the tests of `NIGHTLY`, and the cases of `unsampled`."""
+TIERS = ("quick", "ci", "long")
+STAGES = ("computing", "waiting", "released", "testbed", "installation")
 COMPUTING = (
     *("architecture/", "bench/", "claims/", "cluster/", "forecast/", "gang/", "kueue/", "lifecycle/", "messages/"),
     *("model/", "node_rules/", "objects/", "placement/", "record/", "scenarios/", "simulator/", "snapshot/"),
@@ -32,74 +31,31 @@ REAL_TIME = (
     "simulator/test_workers.py",
 )
 """The exceptions in those folders: they wait for other processes, or for real time to pass."""
-NIGHTLY = (
-    # They test pinned programs and how the testbed starts them, so no change to Muster alters their result.
-    "testbed/assumptions/",
-    "testbed/lifecycle/",
-    "testbed/test_controllers.py",
-    # It takes several times as long as the same installation with uv, which CI runs.
-    "release/test_artefacts.py::*[[]pip",
-    # CI runs them on the newest Kubernetes, and the driver's main path on the oldest too.
-    "driver/on_nodes/test_floor.py::test_a_pair_",
-    "driver/on_nodes/test_floor.py::test_a_reboot_",
-    "driver/on_nodes/test_floor.py::test_an_upgrade_",
-    "driver/on_nodes/test_floor.py::test_killed_",
-    "driver/on_nodes/test_floor.py::test_slices_",
-    "driver/on_nodes/test_limits.py::*[[]1.34",
-    "driver/publish/test_first_fit_live.py::*[[]1.34",
-    # CI upgrades from the second release on real nodes, and from the first on a control plane.
-    "installation_on_nodes/test_upgrade.py::test_fifty_gangs_",
-    # Long runs and large loads, of code that shorter tests cover too.
-    "bench/test_bounds.py::test_gangs_wait_as_long_",
-    "driver/on_nodes/test_live.py::test_an_upgrade_under_a_storm_",
-    "service/replica/test_starvation.py::test_in_replays",
-    "service/replica/test_starvation.py::test_on_a_cluster_where_",
-    "simulator/queueing/test_queue_modes.py::test_logs_are_equal_under_any_hash_seed",
-    "simulator/queueing/test_queueing.py::test_mmck_",
-    "simulator/queueing/test_queueing.py::test_the_replay_itself_",
-    "simulator/test_workers.py::test_openb_table_",
-)
-"""Patterns for the beginning of a test's ID. Those that match are left to `make nightly`, unless they are quick."""
-SAMPLED = (
-    "driver/on_nodes/test_kill.py::test_killed_at_every_write_",
-    "driver/on_nodes/test_kill_points.py::test_killed_at_a_write_",
-    "driver/probe/test_optional_calls.py",
-    "writer/test_killed.py",
-    "writer/test_recovery.py",
-)
-"""Of these functions and of those that only compute, CI runs one case in `SAMPLE`. Quick tests run all their cases."""
-SAMPLE = 3
 EXTERNAL_FIXTURES = {"page", "traces"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--stage", choices=("quick", *STAGES, "nightly"), help="run the tests of one stage")
+    parser.addoption("--tier", choices=TIERS, action="append", help="run the tests of this tier; may be repeated")
+    parser.addoption("--stage", choices=STAGES, help="run the tests of this stage")
+    parser.addoption(
+        "--stage-files",
+        type=Path,
+        metavar="FOLDER",
+        help="with --collect-only, list the files of each stage there; with --stage, import only the listed files",
+    )
+
+
+def tier_of(item: pytest.Item) -> str:
+    marks = {mark.name for mark in item.iter_markers()}
+    if not marks & {"slow", "external", "testbed", "installation"}:
+        return "quick"
+    return "ci" if marks & {"proof", "regression"} else "long"
 
 
 def stage_of(item: pytest.Item) -> str:
-    """Return the stage of a test."""
-    marks = {mark.name for mark in item.iter_markers()}
-    kind = "computing" if "computing" in marks else "waiting"
-    if not marks & {"slow", "external", "testbed", "installation"}:
-        return f"quick-{kind}"
-    if "unsampled" in marks or _matches(item, NIGHTLY):
-        return "nightly"
-    return "installation" if "installation" in marks else "testbed" if "testbed" in marks else kind
-
-
-def unsampled(items: Iterable[pytest.Item]) -> Iterator[pytest.Item]:
-    """Yield the cases that CI leaves out unless they are quick. The first of each function is never among them."""
-    seen: collections.Counter[str] = collections.Counter()
-    for item in items:
-        if _matches(item, SAMPLED) or any(mark.name == "computing" for mark in item.iter_markers()):
-            function = durations.function_of(item.nodeid)
-            if seen[function] % SAMPLE:
-                yield item
-            seen[function] += 1
-
-
-def _matches(item: pytest.Item, patterns: Iterable[str]) -> bool:
-    return any(fnmatch.fnmatchcase(item.nodeid, f"tests/{pattern}*") for pattern in patterns)
+    if item.nodeid.startswith("tests/released/"):
+        return "released"
+    return next(filter(item.get_closest_marker, ("installation", "testbed", "computing")), "waiting")
 
 
 def _only_computes(path: Path) -> bool:
@@ -108,11 +64,25 @@ def _only_computes(path: Path) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip the import of files that can have no test of the stage: each worker collects for itself."""
-    stage = config.getoption("--stage") or ""
-    if collection_path.suffix == ".py" and stage.endswith(("computing", "waiting")):
-        return _only_computes(collection_path) != stage.endswith("computing") or None
-    return None
+    """Skip the import of modules that have no test to run."""
+    if collection_path.suffix != ".py":
+        return None
+    stage, folder = config.getoption("--stage"), config.getoption("--stage-files")
+    if stage and folder:
+        return collection_path not in _listed(folder / f"{stage}.files") or None
+    return not (collection_path.name.startswith("test_") or b">>> " in collection_path.read_bytes()) or None
+
+
+@functools.cache
+def _listed(file: Path) -> frozenset[Path]:
+    return frozenset(map(Path, file.read_text().splitlines()))
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    if session.config.getoption("--collect-only") and (folder := session.config.getoption("--stage-files")):
+        files = sorted({(stage_of(item), item.path) for item in session.items})
+        for stage in STAGES:
+            (folder / f"{stage}.files").write_text("".join(f"{path}\n" for each, path in files if each == stage))
 
 
 @pytest.hookimpl(tryfirst=True)  # before marks select tests, and groups distribute them
@@ -123,13 +93,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.hookimpl(specname="pytest_collection_modifyitems", trylast=True)
-def pytest_select_stage(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the tests of other stages, after every conftest has set its marks."""
-    if stage := config.getoption("--stage"):
-        for item in unsampled(items):
-            item.add_marker(pytest.mark.unsampled)
-        config.hook.pytest_deselected(items=[item for item in items if not stage_of(item).startswith(stage)])
-        items[:] = [item for item in items if stage_of(item).startswith(stage)]
+def pytest_select(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the tests of other tiers and stages, after every conftest has set its marks."""
+    tiers, stage = config.getoption("--tier") or TIERS, config.getoption("--stage")
+    others = {item for item in items if tier_of(item) not in tiers or stage not in (None, stage_of(item))}
+    config.hook.pytest_deselected(items=list(others))
+    items[:] = [item for item in items if item not in others]
 
 
 def _mark(item: pytest.Item) -> None:
@@ -162,7 +131,7 @@ def _shared(item: pytest.Function) -> list[str]:
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Fail a quick test that asks for a part of the testbed, also on a machine that has the part already."""
     with pytest.MonkeyPatch.context() as patched:
-        if stage_of(item).startswith("quick"):
+        if tier_of(item) == "quick":
             for name in ("_made", "wheel"):
                 patched.setattr(build, name, _refuse)
         return (yield)

@@ -5,6 +5,9 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+  workflow_dispatch:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
@@ -45,7 +48,9 @@ jobs:
         run: |
           sudo git config --system --add safe.directory '*'
           sudo env "PATH=$PATH" HYPOTHESIS_PROFILE=ci MUSTER_PATIENCE=10 \
-            MUSTER_TESTBED_REQUIRED=1 MUSTER_INSTALLATION_REQUIRED=1 make test-cluster
+            MUSTER_TESTBED_REQUIRED=1 MUSTER_INSTALLATION_REQUIRED=1 make "$TARGET"
+        env:
+          TARGET: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch')) && 'test-ci' || 'test-all' }}
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

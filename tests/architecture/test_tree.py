@@ -4,7 +4,6 @@ import ast
 import functools
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -31,12 +30,6 @@ def nodes() -> list[tuple[str, ast.AST]]:
             every = ast.walk(ast.parse(path.read_text(encoding="utf-8")))
             kept += [(name, node) for node in every if isinstance(node, kinds)]
     return kept
-
-
-def test_the_import_contracts_are_kept():
-    command = [str(Path(sys.executable).with_name("lint-imports")), "--no-cache"]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def test_imports_keep_their_names():

@@ -26,6 +26,7 @@ from tests.testbed import embedded
 from tests.testbed.fleet import nodes, presets
 
 CRD = Path(__file__).parents[2] / "deploy/scheduler/crd.yaml"
+PLACEMENT_CRD = yaml.load(CRD.read_text(), Loader=yaml.CSafeLoader)
 DOCUMENT_CRDS = [definitions.definition(kind.name, resource) for kind, resource in registry.RESOURCES.items()]
 WAIT_S = patient(20.0)
 LONG_S = 600
@@ -252,8 +253,7 @@ async def cluster(folder: Path, fleet: str = "hgx-h100=4", version: str = "1.37"
     async with embedded.Server(version) as server:
         path = server.kubeconfig(folder / "kubeconfig")
         async with await client.Client.connect(path) as api:
-            definition = yaml.load(CRD.read_text(), Loader=yaml.CSafeLoader)
-            for each in (definition, *DOCUMENT_CRDS):
+            for each in (PLACEMENT_CRD, *DOCUMENT_CRDS):
                 await api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), each)
             for item in (device_class(), device_class("mig.muster.dev", "mig")):
                 await api.create(paths.of(paths.RESOURCE, "deviceclasses"), item)

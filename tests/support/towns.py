@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import itertools
 import time
 from collections import Counter
@@ -9,14 +10,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from scheduler.common.apiserver import served_versions, timestamps
+from scheduler.common.apiserver import served_versions, timestamps, watch
 from scheduler.documents import files
 from scheduler.model import names
 from scheduler.service import app, config
 from scheduler.service.replica import forecast_workers, forecasts, run_time_records
 from tests.support import live
 from tests.testbed import embedded
-from tests.testbed.embedded import failure
+from tests.testbed.embedded import failure, watches
 from tests.testbed.embedded.requests.paths import Target
 
 Item = dict[str, Any]
@@ -31,6 +32,7 @@ UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}
 CORDONED = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 SERVICE = {"key": "ops.example/service", "effect": "NoSchedule"}
 UNOWNED = ("bare", "group", "marked")
+DAY_S = 86_400.0
 DONE = ("Succeeded", "Failed")
 
 END_S = 2.0
@@ -470,6 +472,10 @@ def quiet_scheduler(monkeypatch: Any, looks_ahead: bool = False) -> None:
     monkeypatch.setattr(served_versions.ServedVersions, "run", sleep)
     monkeypatch.setattr(served_versions.ServedVersions, "wait", sleep)
     monkeypatch.setattr(live.Cluster, "kubelet", sleep)
+    # Bookmarks and renewals of idle watches would take most of the processor time of a simulated hour.
+    monkeypatch.setattr(watches, "BOOKMARK_S", DAY_S)
+    monkeypatch.setattr(watch, "QUIET_S", DAY_S)
+    monkeypatch.setattr(watch, "follow", functools.partial(watch.follow, stall_s=2 * DAY_S))
 
 
 def _is_loose(pod: Item) -> bool:
