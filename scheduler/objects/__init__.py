@@ -1,1 +1,1 @@
-"""The few fields that are read of each kind of API object, as values."""
+"""Parses Kubernetes API objects into immutable values with only the fields that Muster needs."""

@@ -1,4 +1,4 @@
-"""What drivers have still to do with the allocated devices of a claim before kube-scheduler binds its pods (KEP-5007)."""
+"""Reads the DRA binding conditions that a claim's devices must meet before kube-scheduler binds its pods (KEP-5007)."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -8,14 +8,14 @@ from scheduler.common.apiserver.json_objects import JsonObject
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """A device that is not usable on its node yet.
+    """An allocated device whose binding conditions are not met.
 
     Attributes
     ----------
     missing : tuple of str
-        Conditions that its driver has still to set.
+        The conditions that the driver has not set yet.
     failure : str
-        What the driver says of its failure, "" while there is none.
+        The driver's failure message, or "" if it has not failed.
     """
 
     device: str
@@ -24,7 +24,7 @@ class Attachment:
 
 
 def pending(status: JsonObject) -> tuple[Attachment, ...]:
-    """Return the devices in the status of a claim that kube-scheduler waits for, or has given up."""
+    """Return the devices in a claim's status whose binding conditions are still unmet or have failed."""
     results = ((status.get("allocation") or {}).get("devices") or {}).get("results") or ()
     waited = [result for result in results if result.get("bindingConditions")]
     if not waited:

@@ -1,4 +1,4 @@
-"""The few fields of a ResourceClaim that a plan reads and writes."""
+"""Parses the ResourceClaim fields that Muster needs."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,22 +10,22 @@ from scheduler.objects import attachments, node_selection, pods
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request of a claim, or one alternative of a prioritised list.
+    """One device request of a claim, or one alternative in a ``firstAvailable`` list.
 
     Attributes
     ----------
     name : str
-        ``request`` or ``request/alternative``, as allocation results name it.
+        ``request`` or ``request/alternative``, as in allocation results.
     mode : str
         ``ExactCount`` or ``All``.
     capacity : tuple of (str, str)
-        Consumable capacity asked of each device, quantities as written.
+        The consumable capacity requested from each device, as unparsed quantities.
     tolerations : tuple of dict
-        Copied to results as they are.
+        Copied unchanged to allocation results.
     alternatives : tuple of Request
-        Of ``firstAvailable``, best first; the request itself then has no class.
+        The ``firstAvailable`` entries, best first. If there are any, the request itself has no class.
     derived : tuple of str
-        Names of its ``derivedAttributes``.
+        The names of its ``derivedAttributes``.
     """
 
     name: str
@@ -42,7 +42,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """What a claim or a claim template asks for; `constraints` and `config` are the API's own objects."""
+    """The spec of a claim or claim template. `constraints` and `config` hold unparsed API objects."""
 
     requests: tuple[Request, ...] = ()
     constraints: tuple[JsonObject, ...] = ()
@@ -51,24 +51,24 @@ class Spec:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A claim.
+    """A parsed ResourceClaim.
 
     Attributes
     ----------
     owner : Owner
-        The pod that a template-made claim belongs to.
+        The controlling owner, usually the pod for which the claim was created from a template.
     rows : tuple of Allocation, or None
-        Allocated devices in order; None while nothing is allocated.
+        The allocated devices in order, or None while the claim is unallocated.
     node : str
-        The node that the allocation ties it to, "" for none.
+        The node of a node-local allocation, or "".
     reach : Terms
-        The nodes that can use an allocation which is not tied to one; none for all nodes.
+        The node selector of an allocation that is not node-local. Empty means all nodes.
     reserved : tuple of str
-        UIDs of the pods in ``status.reservedFor``; whatever else is there as ``resource/UID``.
+        The consumers in ``status.reservedFor``: pods by UID, other objects as ``resource/UID``.
     unattached : tuple of Attachment
-        Allocated devices that their drivers have still to attach to the node.
+        Allocated devices whose binding conditions are not met.
     uuids : str
-        The value of `names.PLANNED_GPUS` in the allocation, "" for none.
+        The value of `names.PLANNED_GPUS` in the allocation, or "".
     """
 
     namespace: str
@@ -94,13 +94,13 @@ class Claim:
         return f"{self.namespace}/{self.name}"
 
     def planned_gpus(self) -> list[tuple[claims.Allocation, str]]:
-        """Return the allocated devices of which it is written down which GPU they were, each with its UUID."""
+        """Return (allocation, GPU UUID) for each device whose UUID was recorded when the claim was allocated."""
         uuids = dict(entry.partition("=")[::2] for entry in self.uuids.split(","))
         return [(row, uuid) for row in self.rows or () if (uuid := uuids.get(f"{row.pool}/{row.device}"))]
 
 
 def read(item: JsonObject) -> Claim:
-    """Project a ResourceClaim of the API."""
+    """Parse a ResourceClaim."""
     metadata, status = item["metadata"], item.get("status") or {}
     allocation = status.get("allocation")
     node = "" if allocation is None else _node(allocation)
@@ -125,7 +125,7 @@ def read(item: JsonObject) -> Claim:
 
 
 def _uuids(allocation: JsonObject) -> str:
-    """Return which GPUs an allocation says that it has; a config from the claim itself is its user's word."""
+    """Return the GPU UUID list that Muster stored in an allocation's config. User-supplied config entries are ignored."""
     for entry in (allocation.get("devices") or {}).get("config") or ():
         opaque = entry.get("opaque") or {}
         if entry.get("source") == "FromClass" and opaque.get("driver") == names.NO_DRIVER:
@@ -139,7 +139,7 @@ def _consumer(item: JsonObject) -> str:
 
 
 def read_spec(spec: JsonObject) -> Spec:
-    """Project the spec of a claim, or of a template's ``spec.spec``."""
+    """Parse a ResourceClaim's ``spec``, or a ResourceClaimTemplate's ``spec.spec``."""
     devices = spec.get("devices") or {}
     return Spec(
         tuple(_request(request) for request in devices.get("requests") or ()),

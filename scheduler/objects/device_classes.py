@@ -1,4 +1,4 @@
-"""DeviceClasses: what they select, copy to claims, and stand in for."""
+"""Parses DeviceClasses, and maps extended resource names to them."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -8,28 +8,27 @@ from typing import Protocol
 from scheduler.common.apiserver.json_objects import JsonObject
 
 IMPLICIT = "deviceclass.resource.kubernetes.io/"
-"""Extended resources of this prefix mean the class of the name behind it."""
+"""The prefix of implicit extended resource names. The rest of the name is a DeviceClass."""
 
 NAME = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*")
-"""What a class can be called; the name of a resource may have capitals and underscores too."""
+"""Matches valid DeviceClass names. Resource names may also contain capitals and underscores."""
 
 DEVICES = ".deviceclass.resource.k8s.io/devices"
-"""Behind the name of a class, how a ResourceQuota names its devices."""
+"""The suffix that turns a DeviceClass name into the ResourceQuota key for its devices."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceClass:
-    """A class.
+    """A parsed DeviceClass.
 
     Attributes
     ----------
     selectors : tuple of str
-        CEL expressions; all must hold.
+        CEL expressions, all of which must match.
     config : tuple of dict
-        The API's own objects; copied to allocations with source FromClass.
+        Unparsed API objects, which are copied to allocations with source FromClass.
     extended : str
-        Extended resource that stands for one device of the class, "" for none.
-    created : str
+        The ``extendedResourceName``, or "".
     """
 
     name: str
@@ -40,7 +39,7 @@ class DeviceClass:
 
 
 class Selecting(Protocol):
-    """What names a class and has selectors of its own, as a request does."""
+    """An object with a DeviceClass name and its own CEL selectors, such as a device request."""
 
     @property
     def device_class(self) -> str:
@@ -52,13 +51,12 @@ class Selecting(Protocol):
 
 
 def selectors_of(request: Selecting, classes: Mapping[str, DeviceClass]) -> tuple[str, ...]:
-    """Return the selectors of a request after those of its class, if that is known."""
+    """Return the CEL selectors of a request's DeviceClass, if it exists, followed by the request's own."""
     device_class = classes.get(request.device_class)
     return (*(device_class.selectors if device_class else ()), *request.selectors)
 
 
 def read(item: JsonObject) -> DeviceClass:
-    """Project a DeviceClass of the API."""
     spec = item.get("spec") or {}
     return DeviceClass(
         item["metadata"]["name"],
@@ -70,24 +68,27 @@ def read(item: JsonObject) -> DeviceClass:
 
 
 def implied(resource: str) -> str:
-    """Return the class of which a resource is the implicit name, whether it exists or not; "" for another resource."""
+    """Return the DeviceClass name in an implicit extended resource name, or "" for other resources.
+
+    The class need not exist.
+    """
     name = resource.removeprefix(IMPLICIT)
     return name if name != resource and NAME.fullmatch(name) else ""
 
 
 def of_resource(classes: Iterable[DeviceClass], resource: str) -> DeviceClass | None:
-    """Return the class that an extended resource stands for, None for a resource of a device plugin.
+    """Return the DeviceClass that backs an extended resource, or None if no class does.
 
-    Where several claim the same resource, it is the newest, and of equally new ones the first by name.
+    If several classes declare the resource, the newest wins, and ties go to the first name.
     """
     suited = [c for c in classes if resource in (c.extended, f"{IMPLICIT}{c.name}")]
     return max(sorted(suited, key=lambda c: c.name), key=lambda c: c.created, default=None)
 
 
 def quota_resources(name: str, extended: str) -> tuple[str, ...]:
-    """Return the names under which a ResourceQuota counts the devices that claims ask of a class.
+    """Return the ResourceQuota keys that claims for a DeviceClass count against.
 
-    Kubernetes counts claims under the implicit resource of a class only if the class names an extended one too.
+    Kubernetes counts them under the class's implicit resource only if the class also declares an extended resource.
     """
     resources = (f"{IMPLICIT}{name}", extended) if extended else ()
     return (*(f"requests.{resource}" for resource in resources), f"{name}{DEVICES}")

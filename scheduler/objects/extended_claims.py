@@ -1,10 +1,10 @@
-"""Claims in the place of extended resources: a pod that asks for `nvidia.com/gpu: 8` gets exact devices like all others.
+"""Rewrites extended resource requests such as `nvidia.com/gpu: 8` into claims, so that Muster can pick exact devices.
 
-kube-scheduler can make claims of extended resources itself, but chooses the devices by itself too, and its claims carry no
-toleration for the taint that keeps other allocators off Muster's devices.
+kube-scheduler can create such claims too, but it also chooses the devices, and its claims do not tolerate Muster's
+ownership taint.
 
-The claims come from templates with names of their own (`template_name`). The pod's namespace need not have them yet: the
-leader makes each that a waiting pod names.
+The claims use templates with generated names (`template_name`). These need not exist yet: the leader creates each
+template that a waiting pod references.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ Spec = dict[str, Any]
 Operation = dict[str, Any]
 
 MOST = 128
-"""Devices of one request: a claim has at most 32 requests with 128 devices in sum."""
+"""The maximum device count of one request. A claim has at most 32 requests with 128 devices in total."""
 
 
 class Unclaimable(ValueError):
-    """An amount that no claim can ask for."""
+    """An extended resource quantity cannot be expressed as a claim."""
 
 
 def template_name(count: int, device_class: str) -> str:
@@ -35,7 +35,7 @@ def template_name(count: int, device_class: str) -> str:
 
 
 def template(name: str) -> dict[str, Any] | None:
-    """Return the template of a name that `template_name` made, None for any other."""
+    """Build the ResourceClaimTemplate manifest for a name from `template_name`. Return None for any other name."""
     match = names.CLAIM_TEMPLATE.fullmatch(name)
     if match is None:
         return None
@@ -53,9 +53,9 @@ FOR_GOOD = 1 << 30
 
 @dataclass(frozen=True, slots=True)
 class _Claim:
-    """Devices that a container of the pod has, and the place of the init container from which on they are in use.
+    """A generated claim, with the index of the init container from which its devices are in use.
 
-    Sidecars take theirs when they start, and keep them; the containers after all init containers, `FOR_GOOD`.
+    A sidecar uses its devices from its own index onward. For regular containers, the index is `FOR_GOOD`.
     """
 
     name: str
@@ -65,20 +65,20 @@ class _Claim:
 
 @dataclass(slots=True)
 class _Rewriting:
-    """A pod's spec on its way from one form to the other."""
+    """Rewrites one pod spec in place, replacing extended resources with claims."""
 
     spec: Spec
     classes: Mapping[str, str]
     limited: Collection[str]
 
     def run(self) -> Iterator[Operation]:
-        """Change the spec, and yield the operations that do the same to the pod."""
+        """Rewrite the spec, and yield the equivalent JSON patch operations."""
         claimed: dict[str, list[_Claim]] = {}
         for place, container in enumerate(self.spec.get("containers") or ()):
             yield from self._container("containers", place, container, claimed)
         initial = list(enumerate(self.spec.get("initContainers") or ()))
         for place, container in initial:
-            if container.get("restartPolicy") == "Always":  # it runs beside the others
+            if container.get("restartPolicy") == "Always":  # a sidecar
                 yield from self._container("initContainers", place, container, claimed)
         for place, container in initial:
             if container.get("restartPolicy") != "Always":
@@ -94,10 +94,11 @@ class _Rewriting:
         claimed: dict[str, list[_Claim]],
         before: bool = False,
     ) -> Iterator[Operation]:
-        """Give one container claims.
+        """Replace one container's extended resources with claims, and yield the JSON patch operation.
 
-        An init container that runs `before` the others uses their devices while these are idle, and has more only where it
-        asks for more. One that has claims from an earlier review gets no others: the default of a LimitRange was put back.
+        A plain init container (`before`) reuses the idle claims of later containers, and gets a new claim only for the
+        excess. A container that got claims in an earlier webhook call gets no more: its resource is just a reapplied
+        LimitRange default.
         """
         wanted = {
             resource: count for resource in self.classes if (count := self._taken(container, resource, field, place))
@@ -121,7 +122,7 @@ class _Rewriting:
         yield {"op": "add", "path": f"/spec/{field}/{place}/resources", "value": container["resources"]}
 
     def _taken(self, container: Spec, resource: str, field: str, place: int) -> int:
-        """Take a resource out of a container, and return how much it was."""
+        """Remove a resource from a container, or set it to 0 if it is in `limited`, and return the previous count."""
         resources = container.get("resources") or {}
         holders = [amounts for part in ("limits", "requests") if resource in (amounts := resources.get(part) or {})]
         if not holders:
@@ -142,14 +143,14 @@ class _Rewriting:
         return milli // 1000
 
     def _ours(self, device_class: str) -> Iterator[str]:
-        """Yield the pod's claims that stand for an extended resource of a class."""
+        """Yield the names of the pod's claims that were already generated for a DeviceClass."""
         for claim in self.spec.get("resourceClaims") or ():
             match = names.CLAIM_TEMPLATE.fullmatch(claim.get("resourceClaimTemplateName") or "")
             if match is not None and match["device_class"] == device_class:
                 yield claim["name"]
 
     def _free_name(self) -> str:
-        """Return a name that no claim of the pod has."""
+        """Return an unused claim name of the form `muster-N`."""
         self.spec["resourceClaims"] = self.spec.get("resourceClaims") or []
         taken = {claim["name"] for claim in self.spec["resourceClaims"]}
         return next(name for number in itertools.count() if (name := f"muster-{number}") not in taken)
@@ -158,26 +159,27 @@ class _Rewriting:
 def rewritten(
     spec: Spec, classes: Mapping[str, str], limited: Collection[str] = ()
 ) -> tuple[Spec, tuple[Operation, ...]]:
-    """Return a pod's spec with claims in the place of extended resources, and the JSON patch that makes it.
+    """Return a copy of a pod spec with extended resources replaced by claims, and the equivalent JSON patch.
 
     Parameters
     ----------
     classes
-        Device class of each extended resource that is replaced.
+        The DeviceClass of each extended resource to replace.
     limited
-        Those of which 0 stays, for the API server to find (`limit_ranges`).
+        Resources to set to 0 instead of removing, because a LimitRange covers them.
 
     Raises
     ------
     Unclaimable
-        No whole number, or more devices than a claim may have.
+        A quantity is not a whole number, or exceeds the device limit of a claim.
     """
-    changed: Spec = msgspec.json.decode(msgspec.json.encode(spec))  # a deep copy would keep what YAML aliases share
+    # `deepcopy` would preserve sharing from YAML aliases
+    changed: Spec = msgspec.json.decode(msgspec.json.encode(spec))
     return changed, tuple(_Rewriting(changed, classes, limited).run())
 
 
 def _lent(idle: list[_Claim], count: int) -> list[_Claim]:
-    """Return claims of other containers with at most `count` devices together."""
+    """Greedily pick idle claims of other containers that add up to at most `count` devices."""
     lent: list[_Claim] = []
     for claim in idle:
         if sum(other.count for other in lent) + claim.count <= count:

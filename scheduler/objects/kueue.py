@@ -1,6 +1,7 @@
-"""What is read of Kueue: Workloads with their pod sets and checks, topologies, flavours, admission checks.
+"""Parses Kueue's Workloads, ResourceFlavors and AdmissionChecks.
 
-Both served versions are read; v1beta1 writes a topology assignment as a plain list of domains, v1beta2 compressed.
+Both API versions are supported. v1beta1 stores a topology assignment as a plain list of domains, and v1beta2 compresses
+it.
 """
 
 import re
@@ -14,42 +15,42 @@ from scheduler.objects import node_selection, pods
 
 GROUP = "kueue.x-k8s.io"
 VERSIONS = ("v1beta2", "v1beta1")
-"""Best first; a mirror takes the first that is served."""
+"""Kueue API versions in order of preference. The mirror watches the first one that is served."""
 
 WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resourceflavors", "topologies"
 
 FIELD_MANAGER = "muster-admission-check"
-"""The name under which Muster applies its part of a status."""
+"""The field manager with which Muster applies its part of a Kueue status."""
 
 MAX_DOMAINS = 100_000
-"""Kueue's own limit of domains in one slice of an assignment; ours for all slices together."""
+"""The maximum number of domains in a topology assignment. Kueue applies this limit per slice, and Muster in total."""
 
 LACKS_PODS = "WaitingForReplacementPods"
-"""The condition of the Workload of a pod group that has lost pods."""
+"""The Workload condition that Kueue sets when a pod group has lost pods."""
 
 PREBUILT = f"{GROUP}/prebuilt-workload-name"
-"""Annotation or label by which a job names a Workload that Kueue has not made for it."""
+"""The annotation or label with which a job references a prebuilt Workload."""
 
 _OF_A_JOB = frozenset((f"{GROUP}/job-uid", f"{GROUP}/multikueue-origin"))
-"""Labels of a Workload without owner that has had a job, or is the copy of one that has."""
+"""Labels showing that an ownerless Workload once had a job, or is a MultiKueue copy of one that does."""
 
 _PREEMPTOR = re.compile(r"\(UID: ([^,)]+)")
 
 
 @dataclass(frozen=True, slots=True)
 class TopologyRequest:
-    """What a pod set asks of its place; level names are node labels, "" and 0 for none.
+    """The topology request of a Kueue pod set. Levels are node label keys, and "" or 0 means unset.
 
     Attributes
     ----------
     slice_level, slice_size : str, int
-        Consecutive pods that share a domain: a segment.
+        Each run of `slice_size` consecutive pods, called a segment, must share a domain at `slice_level`.
     index_label : str
-        Pod label that carries the rank in the pod set.
+        The pod label that holds the pod's rank in the pod set.
     group : str
-        Pod sets of one group share a domain.
+        Pod sets with the same group name share a domain.
     layers : tuple of (str, int)
-        Segments within segments, level and size, coarse to fine, where more than one is asked for.
+        The (level, size) of nested segments, coarsest first.
     """
 
     required: str = ""
@@ -64,7 +65,7 @@ class TopologyRequest:
 
 @dataclass(frozen=True, slots=True)
 class Domain:
-    """A domain with the pods that Kueue put there; `values` has one entry for each level of the assignment."""
+    """A topology domain and the number of pods that Kueue assigned to it. `values` has one label value per level."""
 
     values: tuple[str, ...]
     count: int
@@ -79,26 +80,26 @@ class Assignment:
 
     @property
     def count(self) -> int:
-        """Return for how many pods it has places."""
+        """Return the total number of pods assigned to all domains."""
         return sum(domain.count for domain in self.domains)
 
 
 @dataclass(frozen=True, slots=True)
 class PodSet:
-    """Equal pods of a workload.
+    """A set of identical pods in a Kueue Workload.
 
     Attributes
     ----------
     count : int
-        As Kueue admits it; less than the job asked for where it allows partial admission.
+        The admitted pod count. With partial admission it can be lower than requested.
     minimum : int
-        The least that the job runs with.
+        The smallest pod count that the job accepts.
     template : Pod
-        Its requests, labels, annotations and claims; the name is that of the pod set.
+        The pod template, named after the pod set.
     flavors : tuple of str
-        ResourceFlavors whose node labels the pods will be tied to.
+        The assigned ResourceFlavors, whose node labels will constrain the pods.
     assignment : Assignment or None
-        None where topology-aware scheduling is not used.
+        None without topology-aware scheduling.
     """
 
     name: str
@@ -112,10 +113,11 @@ class PodSet:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """An entry of ``status.admissionChecks``; `state` is Pending, Ready, Retry or Rejected, since `since_s` (of the epoch).
+    """An entry of a Workload's ``status.admissionChecks``.
 
-    `updates` are its ``podSetUpdates``, which Kueue lets nobody change while it is Ready. `delay_s` is its
-    ``requeueAfterSeconds``, which Kueue leaves there after a Retry.
+    `state` is Pending, Ready, Retry or Rejected, since the Unix time `since_s`. `updates` are the ``podSetUpdates``,
+    which are immutable while the state is Ready. `delay_s` is ``requeueAfterSeconds``, which Kueue does not clear after
+    a Retry.
     """
 
     name: str
@@ -129,34 +131,34 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """A Kueue Workload.
+    """A parsed Kueue Workload.
 
     Attributes
     ----------
     version : str
-        resourceVersion.
+        The resourceVersion.
     owner : Owner
-        The job that it stands for.
+        The job that the Workload represents.
     true : frozenset of str
-        Types of the conditions that are True.
+        The types of the conditions that are True.
     assigning : bool
-        A topology assignment is still to come (``delayedTopologyRequest: Pending``).
+        A topology assignment is pending (``delayedTopologyRequest: Pending``).
     preemptor : str
-        UID of the Workload for which Kueue has taken its quota; "" once it has quota again.
+        The UID of the Workload that preempted this one, or "" once it has quota again.
     eviction : Mapping
-        The condition Evicted while it is True.
+        The Evicted condition while it is True.
     completed : frozenset of str
         Pod sets whose pods have all succeeded.
     unclaimed : bool
-        See `is_unclaimed`.
+        The Workload is prebuilt and has no owning job yet.
     requeue_overruled : bool
-        Kueue has turned the condition Requeued False, and Muster is still one of its field managers.
+        Kueue has set the Requeued condition to False, and Muster is still one of its field managers.
     ended : bool
-        Its job has succeeded or failed. A Workload also finishes when its job goes on with another one.
+        The job succeeded or failed. The Finished condition is also set when a job moves on to another Workload.
     judged : bool
-        Kueue has written the condition QuotaReserved, which says why there is no quota.
+        Kueue has written the QuotaReserved condition, with any status.
     refusal : str
-        The message of that condition while it is False.
+        The message of QuotaReserved while it is False.
     """
 
     namespace: str
@@ -190,26 +192,26 @@ class Workload:
 
     @property
     def of_plain_pods(self) -> bool:
-        """Return whether Kueue writes into pods that have passed the webhooks, and not into a template."""
+        """Return whether the Workload is for plain pods, which Kueue updates after the webhooks ran, not for a template."""
         return self.owner.kind == "Pod" or self.annotations.get(f"{GROUP}/is-group-workload") == "true"
 
     @property
     def reserved(self) -> bool:
-        """Return whether it has quota and nothing is about to take that away."""
+        """Return whether the Workload has reserved quota and is not evicted, finished, deactivated or being deleted."""
         ending = {"Evicted", "Finished", "DeactivationTarget"} & self.true
         return "QuotaReserved" in self.true and self.active and not self.deleting and not ending
 
     @property
     def without_quota(self) -> bool:
-        """Return whether its next pods have to wait for quota: it is evicted, queued, or on hold with no replicas.
+        """Return whether new pods must wait for quota: the Workload is evicted, queued, or on hold with no replicas.
 
-        A finished Workload says nothing of them: an elastic job goes on with its next one.
+        A finished Workload does not count, because an elastic job continues with another Workload.
         """
         return "Evicted" in self.true or self.true.isdisjoint(("QuotaReserved", "Finished"))
 
     @property
     def additions(self) -> tuple[tuple[str, node_admission.Admission], ...]:
-        """Return the node selectors and tolerations that checks have Kueue write into the pods, with their pod sets."""
+        """Return (pod set name, node constraints) for the selectors and tolerations that Ready admission checks add to pods."""
         updates = (update for check in self.checks if check.state == "Ready" for update in check.updates)
         return tuple(
             (update["name"], _nodes(update.get("nodeSelector") or {}, update.get("tolerations") or ()))
@@ -219,13 +221,12 @@ class Workload:
 
     @property
     def admitted(self) -> bool:
-        """Return whether its job may start."""
         return "Admitted" in self.true
 
 
 @dataclass(frozen=True, slots=True)
 class AdmissionCheck:
-    """A check with its controller; `active` is its condition Active, None while it is not set."""
+    """A parsed Kueue AdmissionCheck. `active` is the status of its Active condition, or None if that is not set."""
 
     name: str
     controller: str
@@ -237,7 +238,7 @@ class AdmissionCheck:
 
 @dataclass(frozen=True, slots=True)
 class Flavor:
-    """A ResourceFlavor: `nodes` is what Kueue will write into the pods; `topology` names a Topology or is ""."""
+    """A parsed ResourceFlavor. `nodes` has the selector and tolerations that Kueue adds to pods. `topology` may be ""."""
 
     name: str
     labels: Mapping[str, str]
@@ -246,13 +247,7 @@ class Flavor:
 
 
 def read_workload(item: JsonObject) -> Workload:
-    """Project a Workload.
-
-    Raises
-    ------
-    ValueError
-        A quantity that no API server takes, or a topology assignment that contradicts itself.
-    """
+    """Parse a Kueue Workload. Raise ValueError for an invalid quantity or an inconsistent topology assignment."""
     metadata, spec, status = item["metadata"], item["spec"], item.get("status") or {}
     assigned = {
         assignment["name"]: assignment for assignment in (status.get("admission") or {}).get("podSetAssignments") or ()
@@ -297,12 +292,11 @@ def _manages_requeued(metadata: JsonObject) -> bool:
 
 
 def is_unclaimed(metadata: JsonObject) -> bool:
-    """Return whether a Workload is prebuilt, and Kueue has not yet made a job its owner; it admits one all the same."""
+    """Return whether a Workload is prebuilt and has no owning job yet. Kueue admits such a Workload anyway."""
     return not metadata.get("ownerReferences") and _OF_A_JOB.isdisjoint(metadata.get("labels") or ())
 
 
 def read_check(item: JsonObject) -> AdmissionCheck:
-    """Project an AdmissionCheck."""
     metadata, spec = item["metadata"], item["spec"]
     conditions = [
         condition for condition in (item.get("status") or {}).get("conditions") or () if condition["type"] == "Active"
@@ -319,7 +313,6 @@ def read_check(item: JsonObject) -> AdmissionCheck:
 
 
 def read_flavor(item: JsonObject) -> Flavor:
-    """Project a ResourceFlavor."""
     spec = item.get("spec") or {}
     labels = spec.get("nodeLabels") or {}
     nodes = _nodes(labels, spec.get("tolerations") or ())
@@ -336,7 +329,7 @@ def _podset(item: JsonObject, assigned: JsonObject, metadata: JsonObject, where:
     assignment = assigned.get("topologyAssignment")
     return PodSet(
         name=item["name"],
-        # 0 where all pods of the set have ended before. An elastic job that is scaled down keeps its admission.
+        # The count is 0 if all pods of the set already finished. A scaled-down elastic job keeps its larger admission.
         count=min(assigned.get("count", count), count),
         minimum=item.get("minCount") or count,
         template=pods.read_template({"metadata": named, "spec": template["spec"]}, metadata["name"]),
@@ -362,7 +355,7 @@ def _request(item: JsonObject) -> TopologyRequest:
 
 
 def _preemptor(preempted: JsonObject) -> str:
-    """Return for whom a Workload is preempted, which Kueue says only in a message."""
+    """Extract the preemptor's UID from the message of a Preempted condition, the only place where Kueue records it."""
     named = _PREEMPTOR.search(preempted.get("message") or "")
     return named[1] if named else ""
 
@@ -378,12 +371,12 @@ def _check(item: JsonObject) -> Check:
 
 
 def read_assignment(item: JsonObject, where: str) -> Assignment:
-    """Decode a topology assignment of either version; `where` is for the message.
+    """Decode a v1beta1 or v1beta2 topology assignment. `where` prefixes error messages.
 
     Raises
     ------
     ValueError
-        Lists of different lengths, or more than `MAX_DOMAINS` domains.
+        The lists have different lengths, or there are more than `MAX_DOMAINS` domains.
     """
     levels = tuple(item["levels"])
     if "domains" in item:

@@ -1,4 +1,4 @@
-"""A node with its devices as published."""
+"""Combines a Node with the devices that its DRA drivers or device plugins publish."""
 
 import functools
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -12,30 +12,31 @@ from scheduler.objects import nodes, resource_slices
 Amounts = plugin_resources.Amounts
 
 MAX_SLICES = 1024
-"""Of one resource on one node; a kubelet runs fewer pods."""
+"""The cap on GPU slices per resource and node. A kubelet runs fewer pods than this."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeDevices:
-    """A node with its devices as published.
+    """A node together with its published devices.
 
     Attributes
     ----------
     topology : NodeTopology
-        Complete: CPU, memory and pods are what the node can allocate.
+        The node's hardware, including its allocatable CPU, memory and pods.
     driver : str
-        Who published the devices, "" where they are an extended resource or none. The pool has the node's name.
+        The DRA driver of the devices, or "" if there is none. Its pool is named after the node.
     contents : tuple of Content
-        The device entries, shared by all nodes of one shape.
+        The ResourceSlice device entries, shared by all nodes with identical hardware.
     identities : dict of (device, attribute) to value
+        Node-specific attributes, such as UUIDs.
     taints : tuple of (device, Taint)
-        Those that keep pods off, without that of ownership.
+        Taints that make devices unavailable, without the ownership taint.
     stand_ins : bool
-        Whether its last GPUs or NICs only stand for lost ones that claims have.
+        Whether the last GPUs or NICs are placeholders for devices that are allocated but no longer published.
     nic_drivers : dict of device to driver
-        Of the NICs that a network driver publishes beside these GPUs.
+        The driver of each NIC that a separate network driver publishes.
     plugin_devices, unallocatable : tuple of (str, int)
-        What it has of device plugins by resource, and how much of that no new pod can get.
+        The device-plugin device counts by resource, and how many of them are not allocatable.
     """
 
     topology: NodeTopology
@@ -55,11 +56,11 @@ class NodeDevices:
 
     @property
     def gpu_resource(self) -> str:
-        """Return the extended resource that counts its GPUs; "" unless they are those of a device plugin."""
+        """Return the extended resource name of the node's GPUs, or "" if they do not come from a device plugin."""
         return plugin_resources.resource_of(self.topology.gpus[0].model.name) if self.topology.gpus else ""
 
     def devices(self) -> dict[str, claims.Device]:
-        """Return every device that can be allocated by each of its names; none where GPUs are an extended resource."""
+        """Return the node's DRA devices, keyed by each of their names. A device-plugin node has none."""
         return claims.published(self.topology) if self.driver else {}
 
     def uuid_of(self, device: str) -> str:
@@ -67,22 +68,15 @@ class NodeDevices:
         return self.identities.get((device, "parentUUID")) or self.identities.get((device, "uuid"), "")
 
     def held(self, rows: Sequence[claims.Allocation]) -> claims.AllocatedHolding:
-        """Return allocated devices of the node as masks.
-
-        Raises
-        ------
-        ClaimError
-            The node has no such device.
-        """
+        """Convert allocation results to bit masks of the node's devices. Raise `ClaimError` for an unknown device."""
         return claims.held(self.topology, rows)
 
 
 def of_plugin(own: nodes.Node, counts: Mapping[str, int], gpu_resource: str, contested: bool = False) -> NodeDevices:
-    """Return a node with the devices of its device plugins: those of `gpu_resource` as GPUs, slices as accelerators.
+    """Build a node's devices from device-plugin resource counts. Raise ValueError if they do not form a valid node.
 
-    Raises
-    ------
-    ValueError
+    `gpu_resource` becomes whole GPUs, and other resources (GPU slices) become generic accelerators. With `contested`,
+    all devices are unallocatable.
     """
     most = {name: MAX_GPUS if name == gpu_resource else MAX_SLICES for name in counts}
     sizes = tuple(sorted((name, min(count, most[name])) for name, count in counts.items()))
@@ -98,7 +92,7 @@ def of_plugin(own: nodes.Node, counts: Mapping[str, int], gpu_resource: str, con
 def _plugin_machine(
     sizes: Amounts, gpu_resource: str, product: devices.GpuModel, labels: tuple[tuple[str, str], ...]
 ) -> NodeTopology:
-    """Return what equal nodes share. Its GPUs have no UUID or address, and can't be partitioned or shared."""
+    """Build the cached topology for identical device-plugin nodes. Its GPUs have no UUID or address and cannot be divided."""
     count = dict(sizes).get(gpu_resource, 0)
     plain = NodeTopology("plugin", gpus=tuple(devices.Gpu(index, product) for index in range(count)))
     linked = catalog.assume(plain, dict(labels))
@@ -115,7 +109,10 @@ def _plugin_machine(
 def on_node(
     machine: NodeDevices, own: nodes.Node, labels: Collection[str], taints: Iterable[nodes.Taint] = ()
 ) -> NodeDevices:
-    """Return the machine of a shape as one node, with its own name, identities and room, and those of its labels and taints."""
+    """Specialize a shared hardware template for one node: set its name, GPU UUIDs, allocatable resources and `taints`.
+
+    Only the node labels whose keys are in `labels` are copied.
+    """
     opened = tuple(taints)
     evicting = (taint for taint in opened if taint.effect == "NoExecute")
     asking = node_admission.avoided(taint.plain for taint in (*own.avoided, *evicting))
@@ -139,13 +136,13 @@ def on_node(
 
 
 def _resources(machine: NodeDevices, own: nodes.Node) -> tuple[tuple[str, int], ...]:
-    """Return what a node has a number of; GPUs of a device plugin are among its devices where no driver publishes any."""
+    """Return a node's countable resources, omitting accelerators if they are modelled as device-plugin devices."""
     counted = (*own.resources, *own.extended)
     return tuple(each for each in counted if machine.driver or not plugin_resources.is_accelerator(each[0]))
 
 
 def _identified(machine: NodeDevices) -> Iterator[devices.Gpu]:
-    """Yield the GPUs of a shape with the identities of one node."""
+    """Yield the GPUs of a shared hardware template with this node's UUIDs and NVLink domain filled in."""
     known = machine.identities
     parents = {devices.whole_name(name): value for (name, key), value in known.items() if key == "parentUUID"}
     for gpu in machine.topology.gpus:

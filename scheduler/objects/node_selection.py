@@ -1,4 +1,4 @@
-"""What a pod's spec says about its nodes, as `scheduler.model.node_admission` has it."""
+"""Parses node selectors, node affinity and tolerations into the types of `scheduler.model.node_admission`."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -10,22 +10,24 @@ from scheduler.model import node_admission
 Terms = tuple[tuple[node_admission.Requirement, ...], ...]
 
 LIFECYCLE = node_admission.LIFECYCLE
-"""Nothing new is planned on a node with such a taint, but for pods that name it. The API server makes all pods tolerate the
-effect NoExecute of some of them for a while, so that running ones are not deleted at once: that does not count."""
+"""The key prefix of node lifecycle taints. Only pods that tolerate such a taint by key are placed on the node.
+
+The API server gives all pods a temporary NoExecute toleration for some of them, to delay eviction. Muster ignores it.
+"""
 
 BARRING = ("NoSchedule", "NoExecute")
 
 ASKING = "PreferNoSchedule"
-"""Effect of taints that ask pods to go elsewhere if they can."""
+"""The effect of taints that pods should avoid if possible."""
 
 
 def read(spec: JsonObject, pinned: bool = False) -> node_admission.Admission:
-    """Read node selector, required node affinity and tolerations.
+    """Parse a pod spec's node selector, node affinity and tolerations.
 
     Parameters
     ----------
     pinned : bool
-        The last field of every term of the affinity is the pin that a plan wrote, which is left out.
+        Omit the last ``matchFields`` entry of each required term, which Muster added to pin the pod to a node.
     """
     affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or {}
@@ -42,30 +44,30 @@ def read(spec: JsonObject, pinned: bool = False) -> node_admission.Admission:
 
 
 def terms(node_selector: JsonObject | None) -> Terms:
-    """Return the terms of a NodeSelector of the API, of which a node has to fulfil one; none for all nodes."""
+    """Parse a NodeSelector into terms, any one of which a node must match. An empty result matches all nodes."""
     return tuple(sorted(tuple(_term(term, False)) for term in (node_selector or {}).get("nodeSelectorTerms") or ()))
 
 
 def asked_by(nodes: node_admission.Admission) -> Terms:
-    """Return the selector and the terms of an admission as terms alone; () where it asks for nothing."""
+    """Merge a pod's node selector into each of its required node affinity terms. Return () if it has neither."""
     several = tuple((*nodes.selector, *term) for term in nodes.terms or ((),))
     return several if any(several) else ()
 
 
 def selects(several: Terms, name: str, labels: Mapping[str, str]) -> bool:
-    """Return whether a node is among those of some `terms`."""
+    """Return whether a node matches any of the node selector terms. An empty tuple matches every node."""
     return not several or any(
         term and all(each.holds(name if each.field else labels.get(each.key)) for each in term) for term in several
     )
 
 
 def selector(labels: Mapping[str, str]) -> tuple[node_admission.Requirement, ...]:
-    """Return what a node selector requires."""
+    """Convert a ``nodeSelector`` map to `In` requirements."""
     return tuple(node_admission.Requirement(key, "In", (value,)) for key, value in sorted(labels.items()))
 
 
 def label_requirements(selector: JsonObject) -> Iterator[node_admission.Requirement]:
-    """Yield what a label selector of the API requires; an empty one requires nothing."""
+    """Yield the requirements of a LabelSelector. An empty selector yields none."""
     for key, value in (selector.get("matchLabels") or {}).items():
         yield node_admission.Requirement(key, "In", (value,))
     for expression in selector.get("matchExpressions") or ():
@@ -74,12 +76,12 @@ def label_requirements(selector: JsonObject) -> Iterator[node_admission.Requirem
 
 
 def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
-    """Return the tolerations that let a pod start on a node, or have it like one no less."""
+    """Parse a pod's tolerations, keeping only the ones that affect which nodes it can use or prefers."""
     kept: list[node_admission.Toleration] = []
     fleeting: list[node_admission.Toleration] = []
     for item in filter(_counts, items):
         toleration = replace(_toleration(item), timed=_is_timed(item))
-        # The first toleration that matches a taint says how long the pod stays.
+        # The first toleration that matches a taint determines how long the pod may stay.
         if toleration.timed and any(earlier.includes(toleration) for earlier in kept):
             continue
         if toleration.timed and item["tolerationSeconds"] <= 0:
@@ -92,7 +94,11 @@ def tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
 def _cut_short(
     toleration: node_admission.Toleration, fleeting: list[node_admission.Toleration]
 ) -> Iterator[node_admission.Toleration]:
-    """Yield what a toleration shares with earlier ones of 0 seconds. Those open no node, but evict from those that it opens."""
+    """Yield the overlap of a toleration with earlier zero-second tolerations, as timed tolerations.
+
+    A zero-second toleration admits the pod to no node, but still causes eviction from nodes that the later toleration
+    admits.
+    """
     for earlier in fleeting:
         if toleration.includes(earlier):
             yield earlier
@@ -102,17 +108,17 @@ def _cut_short(
 
 
 def device_tolerations(items: Any) -> tuple[node_admission.Toleration, ...]:
-    """Return the tolerations with which a request may get a tainted device and keep it.
+    """Parse the tolerations with which a device request can get a tainted device without being evicted later.
 
-    Kubernetes evicts for a device's taint of effect NoExecute unless a toleration names that effect. It counts
-    ``tolerationSeconds`` from when the taint was added, so each successor of an evicted pod would be evicted at once.
+    Kubernetes evicts for a NoExecute device taint unless a toleration names that effect. Timed tolerations are dropped:
+    ``tolerationSeconds`` counts from when the taint was added, so every replacement pod would be evicted at once.
     """
     lasting = (_toleration(item) for item in items if not _is_timed(item))
     return tuple(sorted({replace(each, effect=each.effect or "NoSchedule") for each in lasting}))
 
 
 def both(admission: node_admission.Admission, other: node_admission.Admission) -> node_admission.Admission:
-    """Return what two objects ask of one pod together; the second has only a selector and tolerations."""
+    """Return the first node constraints with the node selector and tolerations of `other` added."""
     return replace(
         admission,
         selector=tuple(sorted({*admission.selector, *other.selector})),
@@ -147,12 +153,12 @@ def _term(item: JsonObject, pinned: bool) -> Iterator[node_admission.Requirement
 
 
 def unpinned(admission: node_admission.Admission) -> node_admission.Admission:
-    """Return what a pod asked of its nodes before a plan wrote its pin, the last requirement of every term."""
+    """Return node constraints without Muster's node pin, which is the last requirement of every affinity term."""
     terms = tuple(sorted({term[:-1] for term in admission.terms}))
     return replace(admission, terms=() if terms == ((),) else terms)
 
 
 def only(node: str) -> node_admission.Admission:
-    """Return the admission of a pod that is on a node already, whatever it says of nodes."""
+    """Return node constraints that match only `node` and tolerate every taint, for a pod that is already bound there."""
     name = node_admission.Requirement(node_admission.NAME, "In", (node,), field=True)
     return node_admission.Admission((name,), tolerations=node_admission.ANYTHING)

@@ -1,4 +1,4 @@
-"""The few fields of a Node that say what pods find there and whether they may go there."""
+"""Parses a Node's allocatable resources, labels, taints and readiness."""
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
@@ -10,7 +10,7 @@ from scheduler.objects import node_selection, pod_resources
 
 @dataclass(frozen=True, slots=True, order=True)
 class Taint:
-    """A taint of a node that keeps pods off, or asks them to go elsewhere."""
+    """A node taint."""
 
     key: str
     value: str
@@ -18,7 +18,7 @@ class Taint:
 
     @property
     def plain(self) -> node_admission.Taint:
-        """Return it as the model has it."""
+        """Return the taint as a (key, value, effect) tuple."""
         return self.key, self.value, self.effect
 
     def __str__(self) -> str:
@@ -27,30 +27,30 @@ class Taint:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node as far as placement cares.
+    """The fields of a Node that matter for placement.
 
     Attributes
     ----------
     version : str
-        resourceVersion; no part of equality, since kubelets touch their node every few minutes.
+        The resourceVersion. Equality ignores it, because kubelets update their node every few minutes.
     cpu_milli, memory_mib, max_pods : int
-        Allocatable.
+        Allocatable amounts.
     extended : tuple of (str, int)
         Allocatable extended resources (names with a "/"), sorted.
     resources : tuple of (str, int)
         Allocatable ephemeral storage and huge pages, in MiB, sorted.
     ready : bool
-        Whether the condition Ready is True.
+        Whether the Ready condition is True.
     taints : tuple of Taint
-        Those that keep pods off, sorted.
+        NoSchedule and NoExecute taints, sorted.
     avoided : tuple of Taint
-        Those that ask pods to go elsewhere if they can, effect PreferNoSchedule.
+        PreferNoSchedule taints.
     features : tuple of str
-        What its kubelet declares that some pods need.
+        The kubelet's ``declaredFeatures``.
     absent : bool
-        Its object is gone, and may come back.
+        The Node object was deleted, but may be recreated.
     accelerators : tuple of (str, int)
-        The capacity of device plugins, which counts their unhealthy devices too; sorted.
+        Device-plugin capacity, which includes unhealthy devices, sorted.
     """
 
     name: str
@@ -73,18 +73,12 @@ class Node:
 
     @property
     def away(self) -> bool:
-        """Return whether it leaves or does not answer: that is then the cause of whatever its drivers do not publish."""
+        """Return whether the node is being deleted or is not ready, which also explains any missing ResourceSlices."""
         return self.deleting or not self.ready
 
 
 def read(item: JsonObject) -> Node:
-    """Project a Node of the API.
-
-    Raises
-    ------
-    ValueError
-        Names the node and the field that no API server would accept.
-    """
+    """Parse a Node. An invalid field raises a ValueError that names the node and the field."""
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     name, allocatable = metadata["name"], status.get("allocatable") or {}
     try:
@@ -115,20 +109,20 @@ def read(item: JsonObject) -> Node:
 
 
 def missing(node: Node) -> Node | None:
-    """Return a node whose object was deleted; None if its machine had stopped before, or the node was cordoned.
+    """Return a placeholder for a deleted Node that may be recreated, or None if it was already not ready or cordoned.
 
-    Pods go on where only the object is gone, and the kubelet registers the node again when it restarts.
+    If only the object was deleted, its pods keep running, and the kubelet registers the node again when it restarts.
     """
     return replace(node, deleting=True, absent=True) if node.ready and not node.unschedulable else None
 
 
 def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
-    """Return why no new pod can start on a node, in a few words; "" where some can.
+    """Return a short reason why a node is unschedulable for all pods, or "" if some pods can start on it.
 
     Parameters
     ----------
     opened : iterable of Taint
-        Taints that some pods tolerate: they close the node to the others only.
+        Taints to ignore, because some pods tolerate them.
     """
     if node.deleting:
         return "was deleted" if node.absent else "is being deleted"
@@ -141,15 +135,15 @@ def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
 
 
 def opened(node: Node, tolerated: Iterable[node_admission.Toleration]) -> tuple[Taint, ...]:
-    """Return the taints of a node that one of some tolerations covers, without those that say that it is not well."""
+    """Return the node's taints that any of the tolerations matches, excluding lifecycle taints such as not-ready."""
     able = [taint for taint in node.taints if not taint.key.startswith(node_selection.LIFECYCLE)]
     return tuple(taint for taint in able if any(each.tolerates(taint.plain) for each in tolerated))
 
 
 def entrance(node: Node) -> tuple[node_admission.Taint, ...]:
-    """Return the taints that close a node to pods that do not tolerate them; none where it is closed to all.
+    """Return the taints that a pod must tolerate to use an unschedulable node, or () if the node is being deleted.
 
-    Every pod tolerates for some minutes that a node is not ready, so that taint closes it with NoSchedule alone.
+    NoExecute lifecycle taints are omitted, because every pod tolerates them for a few minutes.
     """
     if node.deleting:
         return ()
@@ -165,14 +159,14 @@ def entrance(node: Node) -> tuple[node_admission.Taint, ...]:
 
 
 def barring(node: Node) -> tuple[node_admission.Taint, ...]:
-    """Return the taints that keep pods off a node, also the one that Kubernetes is about to add."""
+    """Return a node's blocking taints, plus the taints that Kubernetes will add if it is cordoned or not ready."""
     unwell = (("unschedulable", node.unschedulable), ("not-ready", not node.ready))
     added = ((f"{node_selection.LIFECYCLE}{key}", "", "NoSchedule") for key, holds in unwell if holds)
     return (*(taint.plain for taint in node.taints), *added)
 
 
 def _taints(spec: JsonObject, effects: Collection[str]) -> tuple[Taint, ...]:
-    """Return the taints with some effects, sorted."""
+    """Return the sorted taints of a node spec whose effect is in `effects`."""
     items = (item for item in spec.get("taints") or () if item.get("effect") in effects)
     return tuple(sorted(Taint(item["key"], item.get("value") or "", item["effect"]) for item in items))
 

@@ -1,8 +1,8 @@
-"""From a template to the pod that admission will make of it. All that is decided before pods exist starts here.
+"""Predicts the pod that API admission will produce from a template, for decisions that are made before pods exist.
 
-In the API server's order: limits as requests, defaults of LimitRanges, the PriorityClass, tolerations for extended
-resources, the RuntimeClass, and last the claims that Muster's webhook puts in the place of extended resources. To apply
-it twice changes nothing, so a template may also be the copy of a pod.
+The steps follow the API server's order: limits as requests, LimitRange defaults, the PriorityClass, tolerations for
+extended resources, the RuntimeClass, and finally Muster's conversion of extended resources to claims. They are
+idempotent, so a template may also be a copy of a pod.
 
 References
 ----------
@@ -20,26 +20,26 @@ CONTAINERS = ("containers", "initContainers")
 
 
 def unclaimed(resource: str, node: str) -> str:
-    """Return no class for any resource, as where the webhook is not called."""
+    """Always return "". This is the `claim_class` for namespaces where the webhook converts no resources."""
     return ""
 
 
 @dataclass(frozen=True, slots=True)
 class PodDefaults:
-    """What pods of one namespace get.
+    """The defaults and rewrites that API admission applies to new pods in one namespace.
 
     Attributes
     ----------
     requests : tuple of (str, str)
-        Of containers that ask for nothing of a resource; quantities as written.
+        Default container requests from LimitRanges, as unparsed quantities.
     runtimes : Mapping
-        RuntimeClasses by name, as the API has them.
+        Unparsed RuntimeClasses by name.
     priorities : Mapping
         PriorityClasses by name, with ``value``, ``preemptionPolicy`` and ``globalDefault``.
     adds_tolerations : bool
-        Whether the API server runs the admission plugin ExtendedResourceToleration.
+        Whether the API server runs the ExtendedResourceToleration admission plugin.
     claim_class : callable
-        The DeviceClass of the claim that a resource becomes, "" for none; its second argument is ``spec.nodeName``.
+        Maps (resource, ``spec.nodeName``) to the DeviceClass of the claim that replaces the resource, or to "".
     """
 
     requests: tuple[tuple[str, str], ...]
@@ -50,7 +50,7 @@ class PodDefaults:
 
 
 def of(ranges: Iterable[JsonObject], runtimes: Mapping[str, JsonObject]) -> PodDefaults:
-    """Return the defaults of the LimitRanges of a namespace; of several the first by name counts."""
+    """Build the pod defaults from a namespace's LimitRanges. If they conflict, the first by name wins."""
     requests: dict[str, str] = {}
     for item in sorted(ranges, key=lambda item: str(item["metadata"]["name"])):
         for limit in (item.get("spec") or {}).get("limits") or ():
@@ -60,12 +60,12 @@ def of(ranges: Iterable[JsonObject], runtimes: Mapping[str, JsonObject]) -> PodD
 
 
 def applied(value: Any, defaults: PodDefaults) -> Any:
-    """Return an object with all its pod templates as admission will complete their pods.
+    """Return a copy of a JSON value with the admission defaults applied to every pod spec nested in it.
 
     Raises
     ------
     Unclaimable
-        The webhook will refuse the pods.
+        The webhook would reject the pods.
     """
     if isinstance(value, list | tuple):
         return [applied(entry, defaults) for entry in value]
@@ -77,7 +77,7 @@ def applied(value: Any, defaults: PodDefaults) -> Any:
 
 
 def _priority(spec: JsonObject, classes: Mapping[str, JsonObject]) -> JsonObject:
-    """Return the fields that a pod gets from its PriorityClass; of several default classes the lowest counts."""
+    """Return the fields that a pod gets from its PriorityClass. Among several default classes, the lowest value wins."""
     usual = (each for each in classes.values() if each.get("globalDefault"))
     name = spec.get("priorityClassName")
     own = classes.get(name) if name else min(usual, key=lambda each: int(each["value"]), default=None)
@@ -85,14 +85,14 @@ def _priority(spec: JsonObject, classes: Mapping[str, JsonObject]) -> JsonObject
 
 
 def _pod(spec: JsonObject, defaults: PodDefaults) -> JsonObject:
-    """Return the spec of a pod with its defaults."""
+    """Return a pod spec with default requests, tolerations, its RuntimeClass and the webhook's claims applied."""
     listed = {
         key: [_container(container, defaults) for container in spec.get(key) or ()] for key in CONTAINERS if key in spec
     }
     spec = {**spec, **listed}
     asked = (name for each in listed.values() for container in each for name in _requests(container))
     extended = sorted({name for name in asked if "/" in name})
-    if defaults.adds_tolerations:  # before the webhook, so also for resources that become claims
+    if defaults.adds_tolerations:  # runs before the webhook, so it also covers resources that become claims
         vendors = (name for name in extended if "kubernetes.io/" not in name)
         spec = _tolerating(spec, [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in vendors])
     spec = _with_runtime(spec, defaults.runtimes.get(spec.get("runtimeClassName") or ""))

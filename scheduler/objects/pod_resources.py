@@ -1,9 +1,9 @@
-"""What a pod needs of its node beside devices, counted as kube-scheduler counts it.
+"""Computes a pod's effective resource requests, apart from DRA devices, in the same way as kube-scheduler.
 
 References
 ----------
-k8s.io/component-helpers/resource, `PodRequests`: sidecars (KEP-753), requests of the whole pod (KEP-2837), and pods that are
-resized while they run (KEP-1287), and what devices take of the node (KEP-5517).
+k8s.io/component-helpers/resource, `PodRequests`: sidecars (KEP-753), pod-level resources (KEP-2837), in-place resize
+(KEP-1287), and node resources consumed by DRA devices (KEP-5517).
 """
 
 import functools
@@ -21,7 +21,7 @@ EPHEMERAL_STORAGE = "ephemeral-storage"
 HUGE_PAGES = "hugepages-"
 MIB = 1 << 20
 STEPS = 3
-"""Of a resize: it is asked for, granted, and carried out."""
+"""The number of stages of an in-place resize: desired, allocated and actual."""
 
 CONTESTED = {
     "awsElasticBlockStore": ("volumeID",),
@@ -29,27 +29,27 @@ CONTESTED = {
     "iscsi": ("iqn",),
     "rbd": ("pool", "image"),
 }
-"""Fields of a pod's volume by which it keeps other users of the disk off its node, each with its fields that name the disk."""
+"""Inline volume types whose disks conflict between pods on one node, each with the fields that identify the disk."""
 
 KNOWN = 1024
-"""So many readings are remembered: every change of every pod is read, and the pods of a template need the same."""
+"""The size of the parsing caches. Every pod update is parsed, and pods from one template give the same result."""
 
 OF_SPEC = ("resources", "overhead", "hostNetwork")
 OF_STATUS = ("resources", "allocatedResources", "nodeAllocatableResourceClaimStatuses")
 OF_CONTAINER = ("name", "resources", "allocatedResources", "ports", "restartPolicy")
-"""Fields that count; those of a container stand in its spec or in its status."""
+"""The fields that affect resource accounting. Container fields may be in the container's spec or status."""
 
 
 @dataclass(frozen=True, slots=True)
 class PodResources:
-    """Resources of one pod.
+    """The effective resource requests of one pod.
 
     Attributes
     ----------
     extended : tuple of (str, int)
-        Names with a "/", whole numbers.
+        Extended resources (names with a "/"), as whole numbers.
     others : tuple of (str, int)
-        Ephemeral storage and huge pages in MiB, and what each host port takes.
+        Ephemeral storage and huge pages in MiB, and pseudo-resources for host ports and inline disks.
     """
 
     cpu_milli: int
@@ -60,18 +60,18 @@ class PodResources:
 
 @dataclass(frozen=True, slots=True, order=True)
 class ClaimedVolume:
-    """A volume that comes from a PersistentVolumeClaim.
+    """A pod volume that is backed by a PersistentVolumeClaim.
 
     Attributes
     ----------
     claim : str
-        Name of the claim.
+        The name of the claim.
     storage_class : str or None
-        Of a claim that is made from the pod; None where the claim itself says it.
+        The class of a generic ephemeral volume. None for other volumes, whose claim specifies it.
     used : bool
-        A container names it. The kubelet waits for no other volume; kube-scheduler counts all.
+        A container mounts the volume. The kubelet waits only for such volumes, but kube-scheduler counts all.
     coming : VolumeClaim or None
-        What the claim of an ephemeral volume will be; None for other volumes.
+        The claim that will be created for an ephemeral volume, or None for other volumes.
     """
 
     claim: str
@@ -81,19 +81,13 @@ class ClaimedVolume:
 
 
 def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> PodResources:
-    """Read what a pod needs.
+    """Compute a pod's effective resource requests. Raise ValueError for an invalid quantity.
 
     Parameters
     ----------
     largest_sum : bool
-        While it is resized, the largest counts of what all containers ask for, were granted and have, as from Kubernetes
-        1.37 on; the totals in the pod's status go before those of its containers. Before, the largest amounts of each
-        container are added up.
-
-    Raises
-    ------
-    ValueError
-        A quantity that no API server would accept.
+        During an in-place resize, use the largest of the desired, allocated and actual totals, as Kubernetes 1.37 and
+        later do. Pod-level status then overrides container status. If false, add up each container's largest amount.
     """
     wanted = _trimmed(spec, OF_SPEC, "containers", "initContainers")
     wanted["volumes"] = [volume for volume in spec.get("volumes") or () if not CONTESTED.keys().isdisjoint(volume)]
@@ -102,7 +96,7 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
 
 
 def _trimmed(part: JsonObject, fields: Sequence[str], *lists: str) -> dict[str, object]:
-    """Return some fields of a pod's spec or status, and what counts of its lists of containers."""
+    """Copy the given `fields` of a pod's spec or status, plus the resource-related fields of the container `lists`."""
     trimmed: dict[str, object] = {field: part[field] for field in fields if field in part}
     for name in lists:
         if containers := part.get(name):
@@ -112,11 +106,14 @@ def _trimmed(part: JsonObject, fields: Sequence[str], *lists: str) -> dict[str, 
 
 @functools.lru_cache(maxsize=KNOWN)
 def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
-    """Read a spec and a status as JSON: what is not in the key of the cache can't count."""
+    """Compute pod requests from a JSON-encoded (spec, status).
+
+    The JSON is the cache key, so nothing else affects the result.
+    """
     spec, status = msgspec.json.decode(trimmed)
     running = _running(status)
     totals = _totals(status) if largest_sum else ()
-    stepwise = largest_sum and (len(running) > 1 or bool(totals))  # with one container both ways give the same
+    stepwise = largest_sum and (len(running) > 1 or bool(totals))  # both methods agree for one container
 
     def wants(container: JsonObject) -> tuple[Mapping[str, int], ...]:
         resources, own = container.get("resources") or {}, running.get(container.get("name", ""), {})
@@ -131,7 +128,7 @@ def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
     by_claims = _by_claims(status)
 
     def total(resource: str) -> int:
-        """Return the amount of a resource in thousandths."""
+        """Return the pod's effective request for a resource in milli-units, including overhead."""
         amount = max(
             _together((each[step] for each in containers), ((each[step], stays) for each, stays in starting), resource)
             for step in range(STEPS if stepwise and not totals else 1)
@@ -153,25 +150,25 @@ def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
 
 
 def volumes(pod: str, spec: JsonObject) -> tuple[ClaimedVolume, ...]:
-    """Return the volumes of a pod that may be tied to some nodes, sorted."""
+    """Return a pod's PersistentVolumeClaim and generic ephemeral volumes, sorted by claim name."""
     return tuple(sorted(_volumes(pod, spec), key=lambda volume: volume.claim))
 
 
 def is_bytes(resource: str) -> bool:
-    """Return whether a resource beside memory is counted in MiB."""
+    """Return whether a resource is ephemeral storage or huge pages, which are counted in MiB like memory."""
     return resource == EPHEMERAL_STORAGE or resource.startswith(HUGE_PAGES)
 
 
 def in_mib(milli_bytes: int) -> int:
-    """Return thousandths of bytes in MiB, rounded up."""
+    """Convert milli-bytes to MiB, rounding up."""
     return -(-milli_bytes // (1000 * MIB))
 
 
 def _counted(resources: JsonObject, status: JsonObject, refused: bool) -> Mapping[str, int]:
-    """Return the requests of a container, or of a whole pod, in thousandths; a limit stands in for a missing request.
+    """Return the requests of a container or pod in milli-units. A missing request defaults to the limit.
 
-    While it is resized, the largest counts of what it asks for, what the kubelet has granted and what it has. What it asks for
-    does not count where the kubelet has said that its node can never have that.
+    During a resize, the largest of the desired, allocated and actual amounts is used. The desired amount is ignored if
+    the kubelet `refused` the resize as infeasible.
     """
     held = [status.get("allocatedResources") or {}, (status.get("resources") or {}).get("requests") or {}]
     asked = {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
@@ -181,7 +178,7 @@ def _counted(resources: JsonObject, status: JsonObject, refused: bool) -> Mappin
 
 
 def _steps(resources: JsonObject, status: JsonObject, refused: bool) -> tuple[Mapping[str, int], ...]:
-    """Return what a container asks for, was granted and has, in thousandths; the step before stands in for one not told of."""
+    """Return a container's (desired, allocated, actual) requests in milli-units. A missing stage copies the previous one."""
     asked = {} if refused else {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
     granted = status.get("allocatedResources") or asked
     has = (status.get("resources") or {}).get("requests") or granted
@@ -189,13 +186,13 @@ def _steps(resources: JsonObject, status: JsonObject, refused: bool) -> tuple[Ma
 
 
 def _totals(status: JsonObject) -> tuple[JsonObject, ...]:
-    """Return what a whole pod was granted and has, if its kubelet says both: that goes before what it says of containers."""
+    """Return the pod-level (allocated, actual) resources, which override container statuses, or () unless both are set."""
     totals = status.get("allocatedResources"), (status.get("resources") or {}).get("requests")
     return (totals[0], totals[1]) if totals[0] and totals[1] else ()
 
 
 def _is_refused(status: JsonObject) -> bool:
-    """Return whether the kubelet has refused a resize for good; a deferred one may still come."""
+    """Return whether the kubelet rejected a resize as Infeasible. A Deferred resize may still happen."""
     pending = (each for each in status.get("conditions") or () if each["type"] == "PodResizePending")
     return next((each.get("reason") == "Infeasible" for each in pending), False)
 
@@ -208,7 +205,7 @@ def _running(status: JsonObject) -> dict[str, JsonObject]:
 def _together(
     containers: Iterable[Mapping[str, int]], inits: Iterable[tuple[Mapping[str, int], bool]], resource: str
 ) -> int:
-    """Return what the containers need at their busiest moment; sidecars run on beside those that start after them."""
+    """Return the peak demand for a resource across init and regular containers. Sidecars keep running once started."""
     sidecars, most = 0, 0
     for wants, stays in inits:
         amount = wants.get(resource, 0)
@@ -219,7 +216,10 @@ def _together(
 
 
 def _of_whole_pod(whole: JsonObject, asked: Mapping[str, int], resource: str, containers: int) -> int:
-    """Return what ``spec.resources`` makes of the containers' sum: its request counts, or else its limit where none asks."""
+    """Apply pod-level ``spec.resources`` to the containers' total for a resource.
+
+    A pod-level request overrides the total. A pod-level limit applies only if no container requests the resource.
+    """
     if resource not in ("cpu", "memory") and not resource.startswith(HUGE_PAGES):
         return containers
     if resource in (whole.get("requests") or {}):
@@ -228,7 +228,7 @@ def _of_whole_pod(whole: JsonObject, asked: Mapping[str, int], resource: str, co
 
 
 def _ports(spec: JsonObject) -> Iterator[tuple[str, int]]:
-    """Yield the host ports of a pod as resources; under ``hostNetwork`` every port is one."""
+    """Yield a pod's host ports as pseudo-resources. With ``hostNetwork``, every container port is a host port."""
     staying = [
         container for container in spec.get("initContainers") or () if container.get("restartPolicy") == "Always"
     ]
@@ -240,7 +240,7 @@ def _ports(spec: JsonObject) -> Iterator[tuple[str, int]]:
 
 
 def _disks(spec: JsonObject) -> Iterator[tuple[str, int]]:
-    """Yield the disks as resources that two pods of one node may not name inline, unless both only read."""
+    """Yield a pseudo-resource for each inline disk, so that two pods on one node can share it only if both are read-only."""
     for volume in spec.get("volumes") or ():
         for kind in CONTESTED.keys() & volume.keys():
             source = volume[kind]
@@ -265,7 +265,7 @@ def _is_used(volume: JsonObject, spec: JsonObject) -> bool:
 
 
 def _by_claims(status: JsonObject) -> Mapping[str, int]:
-    """Return in thousandths what the devices of a pod take of its node, as kube-scheduler has written it down."""
+    """Return the node resources that a pod's DRA devices consume, in milli-units, as recorded in the pod's status."""
     taken = Counter[str]()
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or ():
         for name, amount in (claim.get("resources") or {}).items():  # Kubernetes 1.36 has only this field

@@ -1,7 +1,7 @@
-"""What a pod's required affinity and topology spread say about other pods.
+"""Parses a pod's inter-pod affinity and topology spread constraints.
 
-Rules that are for the pod itself too bound how many pods like it a domain may have: `caps`. Rules about other pods are
-`AffinityTerm` values, judged against the pods that exist by `node_rules/inter_pod_affinity.py`.
+Rules that select the pod itself limit how many matching pods a domain may have (`caps`). Rules about other pods become
+`AffinityTerm` values, which `node_rules/inter_pod_affinity.py` evaluates against existing pods.
 """
 
 from collections.abc import Iterator, Mapping
@@ -12,18 +12,17 @@ from scheduler.model import gangs, levels, node_admission
 from scheduler.objects import node_selection
 
 BALANCED = "balanced over "
-"""Before the label of a topology spread: its cap is the skew, and grows with the gang where there are too few domains."""
+"""The key prefix of a cap that comes from topology spread. The cap is `maxSkew`, and grows if there are too few domains."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class PodSelector:
-    """Pods by their labels, and namespaces by name or label.
+    """Selects pods by label, within namespaces that are selected by name or label.
 
     Attributes
     ----------
-    namespaces : tuple of str
     among : tuple of Requirement or None
-        Labels of further namespaces; () for all of them, None for no further.
+        The ``namespaceSelector``, which adds to `namespaces`. () matches all namespaces, and None adds none.
     """
 
     labels: tuple[node_admission.Requirement, ...]
@@ -31,17 +30,13 @@ class PodSelector:
     among: tuple[node_admission.Requirement, ...] | None = None
 
     def selects(self, namespace: str, labels: Mapping[str, str], namespace_labels: Mapping[str, str]) -> bool:
-        """Return whether a pod is meant."""
         there = namespace in self.namespaces or (self.among is not None and _holds(self.among, namespace_labels))
         return there and _holds(self.labels, labels)
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class AffinityTerm:
-    """A term of an affinity: the pod runs beside a selected pod, or, where `apart` is true, beside none.
-
-    "Beside" means on a node with the same value of the label `topology`.
-    """
+    """A pod affinity term, or an anti-affinity term if `apart` is true. `topology` is its ``topologyKey``."""
 
     topology: str
     pods: PodSelector
@@ -49,7 +44,7 @@ class AffinityTerm:
 
 
 def caps(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[str, int], ...]:
-    """Return node labels with the number of pods like this one that nodes with one value of it may have, sorted."""
+    """Return sorted (topology key, maximum pods per domain) limits from anti-affinity and spread that select the pod itself."""
     least: dict[str, int] = {}
     for label, pods in _rules(metadata, spec):
         least[label] = min(pods, least.get(label, pods))
@@ -57,7 +52,10 @@ def caps(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[str, int], ...]:
 
 
 def shared_rules(metadata: JsonObject, spec: JsonObject, pinned: bool = True) -> tuple[gangs.Balance, ...]:
-    """Return the rules that a pod shares with others, sorted; their levels are labels of nodes."""
+    """Convert anti-affinity and topology spread that select the pod itself into sorted `Balance` rules.
+
+    Their levels are node label keys. With `pinned`, include the per-node limit that results from pinning the pod.
+    """
     namespace, labels = metadata.get("namespace", ""), metadata.get("labels") or {}
     rules = {
         gangs.Balance(term.topology, group(term.pods), most=1)
@@ -78,7 +76,7 @@ def shared_rules(metadata: JsonObject, spec: JsonObject, pinned: bool = True) ->
 
 
 def spreads_of_others(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[gangs.Balance, AffinityTerm], ...]:
-    """Return the binding topology spreads that count only other pods: the pod keeps off domains that have too many."""
+    """Return the DoNotSchedule spread constraints that do not select the pod itself. It must avoid overfull domains."""
     several = _spreads(metadata, spec, itself=False)
     return tuple((_balance(rule, selector), AffinityTerm(rule["topologyKey"], selector)) for rule, selector in several)
 
@@ -95,22 +93,22 @@ def _balance(rule: JsonObject, selector: PodSelector) -> gangs.Balance:
 
 
 def _counts_one_node(rule: JsonObject) -> bool:
-    """Return whether kube-scheduler allows a pinned pod no more than `maxSkew` pods on its node, beside what the rule means.
+    """Return whether this spread constraint makes kube-scheduler allow only `maxSkew` matching pods on a pinned pod's node.
 
-    It counts the pods on nodes that the affinity of the pod admits, which is the one to which it is pinned. That is one domain,
-    fewer than the rule asks for, so that the emptiest counts as one without pods. The webhook has rules ignore node affinity
-    where that means the same (`scheduler.web.pod_rules.pinned_spreads`).
+    kube-scheduler counts only nodes that match the pod's affinity, so it sees one domain. That is below `minDomains`,
+    so the global minimum counts as zero. Where it is equivalent, the webhook makes constraints ignore node affinity
+    (`scheduler.web.pod_rules.pinned_spreads`).
     """
     return int(rule.get("minDomains") or 1) > 1 and rule.get("nodeAffinityPolicy") != "Ignore"
 
 
 def spread_terms(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
-    """Return which pods each binding topology spread of a pod counts, in the order of its rules."""
+    """Return the topology key and selector of each DoNotSchedule spread constraint that selects the pod itself, in order."""
     return tuple(AffinityTerm(rule["topologyKey"], selector) for rule, selector in _spreads(metadata, spec))
 
 
 def has_label_keys(spec: JsonObject) -> bool:
-    """Return whether a rule of a template selects by labels of the pod itself, so that its pods may select different ones."""
+    """Return whether a required affinity term or a spread constraint uses ``matchLabelKeys`` or ``mismatchLabelKeys``."""
     fields = ((spec.get("affinity") or {}).get(field) or {} for field in ("podAffinity", "podAntiAffinity"))
     rules = [term for field in fields for term in field.get("requiredDuringSchedulingIgnoredDuringExecution") or ()]
     rules += spec.get("topologySpreadConstraints") or ()
@@ -118,10 +116,10 @@ def has_label_keys(spec: JsonObject) -> bool:
 
 
 def as_foreseen(labels: Mapping[str, str], spec: JsonObject, later: Mapping[str, str]) -> tuple[JsonObject, JsonObject]:
-    """Return labels and spec of a template with only the rules that are the same for all of its pods.
+    """Return a template's (labels, spec) with only the affinity and spread rules that will be the same for all its pods.
 
-    It gets those of the `later` labels that its rules name as keys. A rule with any other key that it lacks is left out:
-    without that label the rule would select more pods than it will.
+    `later` has the labels that controllers will add. They are added here if a rule uses them as label keys. A rule that
+    uses any other missing label is dropped, because it would select too many pods.
     """
     own, required = dict(labels), "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -140,30 +138,30 @@ def as_foreseen(labels: Mapping[str, str], spec: JsonObject, later: Mapping[str,
 
 
 def group(selector: PodSelector) -> str:
-    """Return the name that pods which count the same pods share."""
+    """Return a canonical string for a pod selector, so that rules which count the same pods share a group name."""
     labels = ",".join(map(str, selector.labels))
     return f"{labels} in {','.join(selector.namespaces)}"
 
 
 def _preferred_anti_affinity(metadata: JsonObject, spec: JsonObject) -> Iterator[AffinityTerm]:
-    """Yield the preferred anti-affinity of a pod to its like."""
+    """Yield the preferred anti-affinity terms that select the pod itself."""
     return (term for _, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
 
 
 def wishes(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
-    """Return the preferred affinity of a pod to others with its weights, without what `shared_rules` has."""
+    """Return (weight, term) for preferred pod affinity and anti-affinity, except anti-affinity that selects the pod itself."""
     return tuple(
         (weight, term) for weight, term in _preferred(metadata, spec) if not _is_apart_from_like(metadata, term)
     )
 
 
 def prefers_apart(metadata: JsonObject, spec: JsonObject) -> tuple[tuple[int, AffinityTerm], ...]:
-    """Return the preferred anti-affinity of a pod to its like with its weights, which `shared_rules` has too."""
+    """Return (weight, term) for preferred anti-affinity that selects the pod itself. `shared_rules` includes these too."""
     return tuple((weight, term) for weight, term in _preferred(metadata, spec) if _is_apart_from_like(metadata, term))
 
 
 def soft_spreads(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
-    """Return which pods each topology spread of a pod counts that does not bind."""
+    """Return the pod's ScheduleAnyway spread constraints as anti-affinity terms."""
     spreads = (each for itself in (True, False) for each in _spreads(metadata, spec, "ScheduleAnyway", itself))
     return tuple(AffinityTerm(rule["topologyKey"], selector, apart=True) for rule, selector in spreads)
 
@@ -187,9 +185,10 @@ def _preferred(metadata: JsonObject, spec: JsonObject) -> Iterator[tuple[int, Af
 def _spreads(
     metadata: JsonObject, spec: JsonObject, otherwise: str = "DoNotSchedule", itself: bool = True
 ) -> Iterator[tuple[JsonObject, PodSelector]]:
-    """Yield the constraints of one kind that count the pod itself, or those that don't, with the pods that they count.
+    """Yield (constraint, selector) for the spread constraints whose ``whenUnsatisfiable`` equals `otherwise`.
 
-    kube-scheduler counts no pod for an empty selector.
+    `itself` chooses between constraints that do and do not select the pod itself. Empty selectors are skipped, because
+    kube-scheduler counts no pods for them.
     """
     for rule in spec.get("topologySpreadConstraints") or ():
         selector = _selector(metadata, rule)
@@ -199,7 +198,7 @@ def _spreads(
 
 
 def labels(metadata: JsonObject, spec: JsonObject) -> tuple[node_admission.Requirement, ...]:
-    """Return the labels that a node needs because the rules of a pod compare them, whichever pods they are about; sorted."""
+    """Return sorted `Exists` requirements for the topology keys of a pod's required affinity and DoNotSchedule spread."""
     keys = {
         rule["topologyKey"]
         for rule in spec.get("topologySpreadConstraints") or ()
@@ -210,7 +209,7 @@ def labels(metadata: JsonObject, spec: JsonObject) -> tuple[node_admission.Requi
 
 
 def terms(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
-    """Return the required affinity of a pod to others, sorted."""
+    """Return a pod's required pod affinity and anti-affinity terms, sorted."""
     affinity = spec.get("affinity") or {}
     required = set()
     for field, apart in (("podAffinity", False), ("podAntiAffinity", True)):
@@ -222,7 +221,7 @@ def terms(metadata: JsonObject, spec: JsonObject) -> tuple[AffinityTerm, ...]:
 
 
 def _rules(metadata: JsonObject, spec: JsonObject) -> Iterator[tuple[str, int]]:
-    """Yield the rules that are for the pod itself too."""
+    """Yield (topology key, pod limit) for each required anti-affinity or spread rule that selects the pod itself."""
     namespace, labels = metadata.get("namespace", ""), metadata.get("labels") or {}
     for term in terms(metadata, spec):
         if term.apart and namespace in term.pods.namespaces and _holds(term.pods.labels, labels):
@@ -235,9 +234,9 @@ def _rules(metadata: JsonObject, spec: JsonObject) -> Iterator[tuple[str, int]]:
 
 
 def _selector(metadata: JsonObject, rule: JsonObject) -> PodSelector | None:
-    """Return the pods that a rule is about; None for a rule without ``labelSelector``, which is about none.
+    """Build the pod selector of an affinity term or spread constraint. Return None if it has no ``labelSelector``.
 
-    ``matchLabelKeys`` narrow it to pods with the values that the pod itself has, ``mismatchLabelKeys`` to others.
+    ``matchLabelKeys`` and ``mismatchLabelKeys`` are resolved against the pod's own labels.
     """
     selector, own = rule.get("labelSelector"), metadata.get("labels") or {}
     if selector is None:

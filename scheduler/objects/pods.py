@@ -1,4 +1,4 @@
-"""The few fields of a pod by which it is recognised, placed and followed."""
+"""Parses the Pod fields that Muster needs to group pods into gangs, place them and track their progress."""
 
 import functools
 from collections.abc import Iterable, Iterator, Mapping
@@ -22,7 +22,7 @@ PROGRESS = ("phase", "started", "ready", "prepared", "preparing")
 """Fields of a `Pod` that change while its containers start."""
 
 STATUS = ("version", *PROGRESS, "unbound", "nominated", "stalled")
-"""Fields that say nothing about what a pod's gang is made of, until the pod ends."""
+"""`Pod` fields that do not affect a gang's composition until the pod finishes."""
 
 PLACEMENT = ("labels", "annotations", "gates", "affine", "pinned", "node")
 """Fields that change when a planned pod is ungated and bound."""
@@ -36,10 +36,10 @@ UNPULLED = (
     "ErrImageNeverPull",
     "InvalidImageName",
 )
-"""Why a container waits whose image the kubelet can't get; the first takes turns with the cause of a failed pull."""
+"""Container waiting reasons for image pull failures. ImagePullBackOff alternates with the underlying cause."""
 
 RULES = ("nodeSelector", "tolerations", "affinity", "topologySpreadConstraints")
-"""Fields of a pod's spec that say where it may run."""
+"""The pod spec fields that constrain where a pod may run."""
 
 OF_WORKLOAD = (
     "jobset.sigs.k8s.io/jobset-name",
@@ -48,7 +48,7 @@ OF_WORKLOAD = (
     "training.kubeflow.org/job-name",
     "ray.io/cluster",
 )
-"""Labels that controllers add, with one value on all pods that start together and on no others."""
+"""Controller-added labels whose value identifies the set of pods that start together."""
 
 OF_JOB = (
     "job-name",
@@ -57,12 +57,12 @@ OF_JOB = (
     "batch.kubernetes.io/controller-uid",
     "jobset.sigs.k8s.io/job-key",
 )
-"""The same for the pods of one Job."""
+"""Controller-added labels whose value identifies the pods of one Job."""
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """An owner reference; `kind` "" for none."""
+    """An owner reference. An empty `kind` means that there is no owner."""
 
     api_version: str = ""
     kind: str = ""
@@ -89,90 +89,92 @@ class ClaimRef:
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """A pod as far as placement cares.
+    """The fields of a Pod that matter for scheduling. A string field is "" if it does not apply.
 
     Attributes
     ----------
     version : str
-        resourceVersion.
+        The resourceVersion.
     owner : Owner
         The controlling owner.
     node : str
-        Where it is bound, "" before.
+        The node that the pod is bound to.
     nominated : str
-        Where kube-scheduler makes room for it, "" for a pod that has a node or gets no room.
+        The ``nominatedNodeName`` of an unbound pod.
     pinned : str
-        The only node that its affinity admits by ``matchFields metadata.name``, "" without such a term. Of a `loose` pod,
-        the node for which it was released.
+        The single node that the pod's affinity allows through ``matchFields metadata.name``. For a `loose` pod, the
+        node for which it was ungated.
     affine : bool
-        Whether it says on which nodes it must run by a required node affinity.
+        Whether the pod has a required node affinity.
     group : str
         ``spec.schedulingGroup.podGroupName``.
     cpu_milli, memory_mib : int
-        As kube-scheduler counts them: containers and restartable init containers together, or the largest plain init
-        container where that is more, or what the pod asks for as a whole; overhead added.
+        Effective requests as kube-scheduler computes them from containers, sidecars, init containers, pod-level
+        resources and overhead.
     extended : tuple of (str, int)
-        Extended resources (names with a "/"), whole numbers, sorted.
+        Extended resources (names with a "/"), as whole numbers, sorted.
     claimed : frozenset of str
-        Those for which kube-scheduler made a claim; a device plugin gave the others.
+        The extended resources for which kube-scheduler created a claim. Device plugins serve the others.
     resources : tuple of (str, int)
-        What else nodes have a number of: ephemeral storage and huge pages in MiB, host ports; sorted.
+        Other countable resources, sorted: ephemeral storage and huge pages in MiB, and host ports.
     caps : tuple of (str, int)
-        Node labels, and how many pods like this one may be on nodes with one value of it; see `pod_spreading`.
+        Topology keys with the maximum number of matching pods per domain. See `pod_spreading`.
     shared_rules : tuple of Balance
-        How pods with its labels share the nodes, whichever gang they are of.
+        Anti-affinity and spread rules that select the pod itself. They count matching pods across gangs.
     spread : tuple of AffinityTerm
-        The pods that its topology spread counts, by the label of the domains; without mere wishes.
+        The topology key and selector of each DoNotSchedule spread constraint that selects the pod itself.
     affinity : tuple of AffinityTerm
-        Its required affinity to other pods.
+        Required pod affinity and anti-affinity.
     volumes : tuple of Volume
-        Those that may be tied to some nodes.
+        Claim-backed volumes, which may restrict the choice of node.
     disks : tuple of (str, str)
-        Volumes that it names without a claim and that its node has to attach, with their storage drivers.
+        Inline volumes that the node must attach, with their CSI drivers.
     features : tuple of str
-        What the kubelet of its node has to declare.
+        The features that the node's kubelet must declare.
     preempts : bool
-        Whether others may be evicted for it; ``preemptionPolicy`` is not Never.
+        Whether the pod may preempt others, that is, ``preemptionPolicy`` is not Never.
     started : str
-        When the kubelet took it, "" before.
+        ``status.startTime``.
     ends : str
-        By when it has to have ended, "" for a pod that is not being deleted.
+        The ``deletionTimestamp``, by which the pod must have terminated.
     ended : str
-        When the last container of a pod that succeeded ended, "" for other pods.
+        When the last container of a succeeded pod finished.
     evicted : str
-        Why Muster evicts it, "" where it does not.
+        The reason why Muster is evicting the pod.
     nodes : Admission
-        On which nodes it may run, without our own pin.
+        The pod's node constraints, without Muster's pin.
     ready : bool
-        Whether it serves; read of pods with devices only, the others count as ready.
+        The Ready condition. Pods without devices always count as ready.
     rejected : bool
-        Whether the kubelet did not admit it: it has failed, and none of its containers was ever there.
+        Whether the kubelet rejected the pod: it failed without ever having a container.
     unbound : str
-        Why kube-scheduler could not bind it when it last tried, "" for a pod that it has not refused.
+        kube-scheduler's message from its last failed attempt to schedule the pod.
     spreads_of_others : tuple of (Balance, AffinityTerm)
-        Its topology spreads whose selectors do not match the pod itself.
+        Spread constraints whose selectors do not match the pod itself.
     disrupted : str
-        The reason of its condition ``DisruptionTarget``, whoever wrote it, or Muster's once it ends; "" without one.
+        The reason of the ``DisruptionTarget`` condition. Muster's own reason takes precedence once the pod is
+        terminating.
     prepared : bool
-        Whether its kubelet has made its sandbox, which it does after the drivers have prepared the devices.
+        Whether the kubelet has created the sandbox, which happens after the drivers have prepared the devices.
     preparing : bool
-        Whether its kubelet says that it has not made that sandbox; read of pods with claims only.
+        Whether the kubelet reports that the sandbox is not ready. Only set for pods with claims.
     loose_rules : tuple of Balance
-        What its `shared_rules` are if it gets no pin; () where a pin changes nothing.
+        The `shared_rules` that apply if the pod is not pinned, or () if pinning makes no difference.
     stalled : str
-        Why its kubelet can't make a container of it, "" without such a cause; read of pods with devices only.
+        Why the kubelet cannot create one of the containers. Only set for pods with devices.
     retained : bool
-        Whether it is being deleted and has finalizers other than that of a deletion in the foreground.
+        Whether the pod is being deleted and has finalizers other than ``foregroundDeletion``.
     wishes : tuple of (int, AffinityTerm)
-        Its preferred affinity to other pods with the weights, without what `shared_rules` has.
+        Weighted preferred pod affinity and anti-affinity, without the terms in `shared_rules`.
     prefers_apart : tuple of (int, AffinityTerm)
-        Its preferred anti-affinity to its like in that form: for labels that are no level, and for pods without that wish.
+        Weighted preferred anti-affinity that selects the pod itself. It is used for topology keys that are not levels,
+        and against pods that lack the same preference.
     soft_spreads : tuple of AffinityTerm
-        Its topology spreads that do not bind, for labels that are no level.
+        ScheduleAnyway spread constraints, used for topology keys that are not levels.
     awaits_dependents : bool
-        Whether it is being deleted in the foreground, as a LeaderWorkerSet deletes the leader of a group that restarts.
+        Whether the pod is in foreground deletion, as the leader of a restarting LeaderWorkerSet group is.
     has_label_keys : bool
-        Whether a required rule of it selects pods by the values of its own labels.
+        Whether a required rule uses ``matchLabelKeys`` or ``mismatchLabelKeys``.
     """
 
     namespace: str
@@ -235,73 +237,70 @@ class Pod:
 
     @property
     def plugin_devices(self) -> tuple[tuple[str, int], ...]:
-        """Return the accelerators that it asks of device plugins."""
+        """Return (resource, count) for the accelerators that the pod requests from device plugins."""
         if not self.extended:
             return ()
         return plugin_resources.accelerators(each for each in self.extended if each[0] not in self.claimed)
 
     @property
     def has_devices(self) -> bool:
-        """Return whether it has claims, or asks a device plugin for accelerators."""
+        """Return whether the pod has ResourceClaims or requests device-plugin accelerators."""
         return bool(self.claims or self.plugin_devices)
 
     @property
     def mounts(self) -> tuple[str, ...]:
-        """Return the names of its PersistentVolumeClaims and of its `disks`."""
+        """Return the names of the pod's PersistentVolumeClaims and inline disks."""
         if not (self.volumes or self.disks):
             return ()
         return (*(volume.claim for volume in self.volumes), *(name for name, _ in self.disks))
 
     @property
     def has_required_affinity(self) -> bool:
-        """Return whether it has a required affinity to other pods."""
+        """Return whether the pod has required pod affinity. Anti-affinity does not count."""
         return any(not term.apart for term in self.affinity)
 
     @property
     def unprepared(self) -> bool:
-        """Return whether it is bound and needs the drivers of its devices to start; after a reboot its phase stays Running."""
+        """Return whether a bound pod still waits for DRA drivers to prepare its devices.
+
+        This includes a pod whose node rebooted, although its phase stays Running.
+        """
         starts = not self.prepared if self.phase == "Pending" else self.preparing and not self.finished
         return bool(self.node and self.claims) and starts and not self.deleting
 
     @property
     def replaceable(self) -> bool:
-        """Return whether it was planned, and a controller makes another pod in its place that may go to another node."""
+        """Return whether Muster ungated the pod and its controller would create a replacement that can run on another node."""
         return self.released and bool(self.owner.uid) and self.owner.kind != "DaemonSet"
 
     @property
     def finished(self) -> bool:
-        """Return whether its containers will not run again."""
+        """Return whether the pod's phase is Succeeded or Failed."""
         return self.phase in FINISHED
 
     @property
     def gone(self) -> bool:
-        """Return whether it no longer counts as a member: finished, or deleted before it ever ran."""
+        """Return whether the pod no longer counts as a gang member: it finished, or was deleted before being bound."""
         return self.finished or (self.deleting and not self.node)
 
     @property
     def released(self) -> bool:
-        """Return whether it was released with devices: it has its place, and is not planned again."""
+        """Return whether Muster has planned and ungated the pod. Such a pod is not planned again."""
         return names.PLANNED_RANK in self.annotations and names.GATE not in self.gates
 
     @property
     def loose(self) -> bool:
-        """Return whether it was released without a pin, and has no node yet."""
+        """Return whether the pod was ungated without a node-affinity pin and is not bound yet."""
         return self.released and not self.node and names.PLANNED_NODE in self.annotations
 
     @property
     def place(self) -> str:
-        """Return the node on which it runs, or for which it was released; "" for none."""
+        """Return the node that the pod is bound to or was ungated for, or "" if there is none."""
         return self.node or (self.pinned if self.released else "")
 
 
 def read(item: JsonObject, largest_sum: bool = False) -> Pod:
-    """Project a pod of the API; `largest_sum` as in `pod_resources.read`.
-
-    Raises
-    ------
-    ValueError
-        A quantity or a field that no API server would accept.
-    """
+    """Parse a Pod, raising ValueError for an invalid field. See `pod_resources.read` for `largest_sum`."""
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     finalizers = (metadata.get("finalizers") or ()) if "deletionTimestamp" in metadata else ()
     made = {
@@ -356,12 +355,13 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
 
 
 def read_template(item: JsonObject, workload: str, job: str = "") -> Pod:
-    """Project a template that has got a name, with the rules that all of its pods will have.
+    """Parse a named pod template as a `Pod`, keeping only the affinity and spread rules that all its pods will share.
 
     Parameters
     ----------
     workload, job : str
-        Stand for the values of the labels `OF_WORKLOAD` and `OF_JOB`; `job` is "" unless the pods are those of one Job.
+        Placeholder values for the `OF_WORKLOAD` and `OF_JOB` labels. `job` is "" unless the pods belong to a single
+        Job.
     """
     pod = read(item)
     if not pod.has_label_keys:
@@ -372,7 +372,7 @@ def read_template(item: JsonObject, workload: str, job: str = "") -> Pod:
 
 
 def like(template: Pod, name: str) -> Pod:
-    """Return another pod of a template, which does not exist yet and has ephemeral volumes of its own."""
+    """Return a hypothetical pod called `name` from a template, with no UID and its own ephemeral volume claims."""
     own = (
         replace(each, claim=name + each.claim.removeprefix(template.name)) if each.coming else each
         for each in template.volumes
@@ -396,9 +396,10 @@ class _SkimmedSpec(TypedDict, total=False):
 
 
 class Skimmed(TypedDict, total=False):
-    """What is decoded of every change of a pod: its name, and what `can_wait` and `is_idle` read.
+    """The minimal fields decoded from every pod event: the name, and the inputs of `can_wait` and `is_idle`.
 
-    Most changes of a burst are replaced before they are read. Decoded whole, they would also keep the garbage collector busy.
+    In a burst, most events are superseded before they are applied. Decoding them fully would also load the garbage
+    collector.
     """
 
     metadata: _SkimmedMetadata
@@ -406,7 +407,7 @@ class Skimmed(TypedDict, total=False):
 
 
 def can_wait(item: JsonObject) -> bool:
-    """Return whether a pod is in no hurry to be read: it has no claim, no gate and no annotation of Muster."""
+    """Return whether a pod's watch events may be deferred: it has no claims, scheduling gates or Muster annotations."""
     spec = item.get("spec") or {}
     if spec.get("resourceClaims") or spec.get("schedulingGates"):
         return False
@@ -415,17 +416,18 @@ def can_wait(item: JsonObject) -> bool:
 
 
 def is_idle(item: JsonObject) -> bool:
-    """Return whether a new pod takes no room before kube-scheduler binds or refuses it.
+    """Return whether a new pod can be ignored until kube-scheduler acts on it: it has no node name, affinity or PodGroup.
 
-    A DaemonSet names the node of its pod by an affinity. The pod of a PodGroup may wait for ours without any change.
+    A DaemonSet pod names its node through affinity. A PodGroup's pod may wait for Muster's pods without producing
+    another event.
     """
     return (item.get("spec") or {}).keys().isdisjoint(("nodeName", "affinity", "schedulingGroup"))
 
 
 def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
-    """Return the fields of a `Pod` that say where it may run."""
+    """Parse a pod's node constraints, affinity and topology spread into keyword arguments for `Pod`."""
     rules = {key: spec[key] for key in RULES if key in spec}
-    # Each ungated pod has a node affinity. With its labels in the key, it would never be found in the cache.
+    # Every ungated pod has a node affinity. Including its labels in the key would always miss the cache.
     about_pods = "topologySpreadConstraints" in spec or (spec.get("affinity") or {}).keys() - {"nodeAffinity"}
     compared = ("namespace", "labels") if about_pods else ()
     own = {key: metadata[key] for key in compared if key in metadata}
@@ -434,7 +436,7 @@ def _rules(metadata: JsonObject, spec: JsonObject) -> Mapping[str, Any]:
 
 @functools.lru_cache(maxsize=pod_resources.KNOWN)
 def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
-    """Read metadata and a spec as JSON: what is not in the key of the cache can't count."""
+    """Parse scheduling constraints into `Pod` fields from a JSON-encoded (metadata, spec), which is also the cache key."""
     metadata, spec = msgspec.json.decode(trimmed)
     shared, loose = (pod_spreading.shared_rules(metadata, spec, pinned) for pinned in (True, False))
     return {
@@ -454,7 +456,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
 
 
 def _features(spec: JsonObject) -> Iterator[str]:
-    """Yield what kube-scheduler asks of kubelets for a pod: k8s.io/component-helpers, ``nodedeclaredfeatures``."""
+    """Yield the features that a node must declare to run this pod, as in k8s.io/component-helpers ``nodedeclaredfeatures``."""
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     rules = [rule.get("action") for each in containers for rule in each.get("restartPolicyRules") or ()]
     if "RestartAllContainers" in rules:
@@ -471,15 +473,15 @@ def _claimed(status: JsonObject) -> frozenset[str]:
 
 
 def _nodes(metadata: JsonObject, spec: JsonObject, planned: bool) -> node_admission.Admission:
-    """Return which nodes take a pod by what it says of them, and by the labels that its rules about other pods compare."""
+    """Return a pod's node constraints, also requiring the topology key labels that its affinity and spread rules use."""
     nodes, compared = node_selection.read(spec, pinned=planned), pod_spreading.labels(metadata, spec)
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *compared}))) if compared else nodes
 
 
 def _evicted(status: JsonObject) -> str:
-    """Return the reason of the condition with which Muster marks pods that it deletes."""
+    """Return the reason of the eviction condition that Muster set on a pod, or "" if there is none."""
     for condition in status.get("conditions") or ():
-        # Earlier releases wrote only the condition of Kubernetes.
+        # Earlier Muster versions wrote only the `DisruptionTarget` condition.
         ours = condition["type"] in (names.EVICTED, names.DISRUPTED) and condition["status"] == "True"
         if ours and (condition.get("message") or "").startswith(names.EVICTED_BY):
             return str(condition.get("reason") or "")
@@ -487,7 +489,11 @@ def _evicted(status: JsonObject) -> str:
 
 
 def _disrupted(status: JsonObject, deleting: bool) -> str:
-    """Return why a pod has to leave. The Eviction API writes its own reason over Muster's before it deletes the pod."""
+    """Return the reason why a pod is being disrupted, or "".
+
+    For a terminating pod, Muster's own condition wins, because the Eviction API overwrites the `DisruptionTarget`
+    reason.
+    """
     ours = _true(status, names.EVICTED) if deleting else {}
     return str((ours or _true(status, names.DISRUPTED)).get("reason") or "")
 
@@ -498,7 +504,7 @@ def _ended(status: JsonObject) -> str:
 
 
 def _stalled(status: JsonObject) -> str:
-    """Say why a container of a pod that has not started can't be made, in words that stay the same between tries."""
+    """Return the image pull or config error that blocks a pending pod, or "". The text is stable across retries."""
     containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
     for container in containers if status.get("phase") == "Pending" else ():
         waiting = (container.get("state") or {}).get("waiting") or {}
@@ -514,13 +520,13 @@ def _is_ready(status: JsonObject) -> bool:
 
 
 def _true(status: JsonObject, kind: str) -> JsonObject:
-    """Return a condition that holds; empty for one that does not."""
+    """Return the condition of type `kind` if its status is True, or an empty mapping."""
     conditions = status.get("conditions") or ()
     return next((each for each in conditions if each["type"] == kind and each["status"] == "True"), {})
 
 
 def _is_false(status: JsonObject, kind: str) -> bool:
-    """Return whether a condition is there and does not hold."""
+    """Return whether the condition of type `kind` exists with status False."""
     return any(each["type"] == kind and each["status"] == "False" for each in status.get("conditions") or ())
 
 
@@ -541,21 +547,21 @@ def _claim(entry: JsonObject, made: Mapping[str, str]) -> ClaimRef:
 
 
 def _planned(metadata: JsonObject, spec: JsonObject) -> bool:
-    """Return whether a plan has pinned a pod: it does so, and writes the rank, with the same write that ungates it."""
+    """Return whether Muster has pinned a pod to a node. The pin, the rank and the gate removal are a single write."""
     if names.PLANNED_RANK not in (metadata.get("annotations") or {}):
         return False
     return bool(_pinned(spec)) and all(gate["name"] != names.GATE for gate in spec.get("schedulingGates") or ())
 
 
 def _loose_node(metadata: JsonObject, spec: JsonObject) -> str:
-    """Return the node for which a pod was released without a pin, "" for other pods."""
+    """Return the planned-node annotation of a pod that was ungated without a pin, or "" for other pods."""
     notes = metadata.get("annotations") or {}
     released = names.PLANNED_RANK in notes and not spec.get("schedulingGates")
     return str(notes.get(names.PLANNED_NODE, "")) if released else ""
 
 
 def _unbound(status: JsonObject) -> str:
-    """Return the message of kube-scheduler's refusal, or of the error that kept it from binding the pod."""
+    """Return the PodScheduled message if its reason is Unschedulable or SchedulerError, else ""."""
     for condition in status.get("conditions") or ():
         if condition["type"] == "PodScheduled" and condition.get("reason") in ("Unschedulable", "SchedulerError"):
             return str(condition.get("message") or "")
@@ -563,7 +569,7 @@ def _unbound(status: JsonObject) -> str:
 
 
 def _pinned(spec: JsonObject) -> str:
-    """Return the node that a required affinity term of one name leaves."""
+    """Return the single node name that all required node affinity terms select through ``matchFields``, or ""."""
     nodes = {_only(term) for term in _required(spec).get("nodeSelectorTerms") or () if any(term.values())}
     return nodes.pop() if len(nodes) == 1 else ""
 
@@ -586,5 +592,5 @@ def _only(term: JsonObject) -> str:
 
 
 def newest_created(members: Iterable[Pod]) -> str:
-    """Return when the newest of some pods was created, "" for none."""
+    """Return the latest creation timestamp among the pods, or "" if there are none."""
     return max((pod.created for pod in members), default="")

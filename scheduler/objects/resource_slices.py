@@ -1,7 +1,7 @@
-"""A ResourceSlice, kept as what its node shares with all nodes of its shape and the little that is its own.
+"""Parses ResourceSlices into a part that identical nodes share and a small node-specific part.
 
-Nodes of one shape publish the same devices but for identities and taints. The devices without those are kept once for all
-nodes, as JSON; so 5,000 slices take little memory, and each shape is decoded once.
+Nodes with the same hardware publish the same devices, except for taints and identity attributes such as UUIDs. The
+common part is stored once as JSON, so 5,000 slices need little memory and each hardware type is decoded once.
 """
 
 import hashlib
@@ -19,29 +19,29 @@ from scheduler.objects import node_selection
 
 COMMON_IDENTITIES = ("uuid", "parentUUID", "nvlinkDomain")
 IDENTITIES = (*COMMON_IDENTITIES, *vendors.IDENTITIES)
-"""Attributes that differ from node to node; a selector can't be translated where it reads one."""
+"""Device attributes that differ from node to node. A selector that reads one cannot be evaluated on the shared content."""
 
 MASKED = {"string": "?"}
-"""Stands for an identity in what nodes share."""
+"""The placeholder for a node-specific attribute value in shared slice content."""
 
 SKIPPED = "skipNodeOperations"
-"""Field of a slice that is kept with each of its devices: the calls that the kubelet does not make for them."""
+"""The slice field that lists the driver calls which the kubelet skips. It is copied into each device entry."""
 
 CAN_SKIP = "DRAOptionalNodeOperations"
-"""What a kubelet declares if it follows that field."""
+"""The feature that a kubelet declares if it supports ``skipNodeOperations``."""
 
 CONDITIONS = ("bindingConditions", "bindingFailureConditions", SKIPPED)
-"""Fields of a device that allocation results repeat."""
+"""Device fields that must be copied into allocation results."""
 
 NOTHING = b'["",[]]'
 BARRING = ("NoSchedule", "NoExecute")
 MAX_BYTES = 2 << 20
-"""Devices of one slice; the largest that the API takes are well below."""
+"""The size limit for the devices of one slice, well above what the API server accepts."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceTaint:
-    """A device taint that keeps pods off or ends them."""
+    """A device taint with the effect NoSchedule or NoExecute."""
 
     key: str
     value: str
@@ -53,50 +53,51 @@ class DeviceTaint:
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """Devices as published, less identities and taints; equal for slices of nodes of one shape.
+    """A slice's devices without taints and node-specific attributes, so that nodes with identical hardware can share them.
 
     Attributes
     ----------
     digest : bytes
-        Of `data`; all that is compared.
+        The hash of `data`, and the only field used for equality.
     data : bytes
-        JSON: the node annotation and the device entries.
+        The JSON encoding of the node annotation and the device entries.
     """
 
     digest: bytes
     data: bytes = field(compare=False, repr=False)
 
     def entries(self) -> list[dict[str, Any]]:
-        """Return the device entries; decodes every time."""
+        """Decode and return the device entries. The result is not cached."""
         entries: list[dict[str, Any]] = orjson.loads(self.data)[1]
         return entries
 
     def annotation(self) -> str:
-        """Return the driver's facts about the node as a whole, "" for none."""
+        """Return the slice annotation in which the driver describes the node as a whole, or ""."""
         return str(orjson.loads(self.data)[0])
 
 
 @dataclass(frozen=True, slots=True)
 class ResourceSlice:
-    """One slice.
+    """A parsed ResourceSlice.
 
     Attributes
     ----------
     version : str
-        resourceVersion; no part of equality.
+        The resourceVersion, which equality ignores.
     node : str
-        "" for slices that are not of one node.
+        "" if the slice is not local to one node.
     count : int
-        Slices of the pool's generation.
+        The number of slices in this generation of the pool.
     identities : tuple of (device, attribute, value)
+        Node-specific attributes, such as UUIDs.
     taints : tuple of (device, Taint)
-        Effects NoSchedule and NoExecute only.
+        Only NoSchedule and NoExecute taints.
     problem : str
-        Why the slice can't be read; "" for none.
+        The parsing error, or "".
     reach : Terms
-        The nodes that can use the devices of a slice which is not of one node; none for all, or where each device says it.
+        The node selector of a slice that is not node-local. Empty for all nodes, or with per-device node selection.
     counters : Content or None
-        Its ``sharedCounters`` as entries; None for none.
+        The ``sharedCounters`` entries, if any.
     """
 
     name: str
@@ -115,13 +116,7 @@ class ResourceSlice:
 
 
 def read(item: JsonObject) -> ResourceSlice:
-    """Project a ResourceSlice of the API; one that makes no sense has a `problem` and is no error.
-
-    Raises
-    ------
-    ValueError
-        Not even a name.
-    """
+    """Parse a ResourceSlice. Malformed content sets `problem` instead of raising. Only a slice without a name raises."""
     metadata, spec = item["metadata"], item.get("spec") or {}
     pool = spec.get("pool") or {}
     generation, count = pool.get("generation"), pool.get("resourceSliceCount")
@@ -142,7 +137,7 @@ def read(item: JsonObject) -> ResourceSlice:
 
 
 def pool_slices(parts: Sequence[ResourceSlice]) -> list[dict[str, Any]]:
-    """Return slices as the API has them, with masked identities and without taints, for the codec."""
+    """Convert parsed slices back to API form for the slice decoders, with identities masked and taints omitted."""
     return [
         {
             "metadata": {"name": part.name, "annotations": {muster_reader.ANNOTATION: text} if text else {}},
@@ -160,10 +155,10 @@ def pool_slices(parts: Sequence[ResourceSlice]) -> list[dict[str, Any]]:
 
 @lru_cache(maxsize=4096)
 def binding_conditions(content: Content) -> Mapping[str, JsonObject]:
-    """Return the binding conditions of those devices that a driver has to attach to the node before a pod can use them.
+    """Return, by device name, the binding conditions and other `CONDITIONS` fields of the devices that have any.
 
-    The other `CONDITIONS` come with them. Nothing else in the JSON looks like such a field: quotes inside strings are
-    escaped, and attributes are objects.
+    A substring check avoids decoding most slices. Nothing else in the JSON can match it, because quotes in strings are
+    escaped and attributes are objects.
     """
     entries = content.entries() if any(f'"{key}":["'.encode() in content.data for key in CONDITIONS) else ()
     bodies = ((entry["name"], entry.get("basic", entry)) for entry in entries)
@@ -172,7 +167,7 @@ def binding_conditions(content: Content) -> Mapping[str, JsonObject]:
 
 
 def passthrough(part: ResourceSlice) -> ResourceSlice | None:
-    """Return a slice with only its GPUs for virtual machines, None if it has none."""
+    """Return the slice reduced to its VM passthrough GPUs, or None if it has none."""
     if part.driver != nvidia_reader.DRIVER or nvidia_reader.PASSTHROUGH.encode() not in part.content.data:
         return None
     entries = [entry for entry in part.content.entries() if nvidia_reader.is_passthrough(part.driver, entry["name"])]
@@ -180,7 +175,7 @@ def passthrough(part: ResourceSlice) -> ResourceSlice | None:
 
 
 def content_of(entries: Sequence[JsonObject]) -> Content:
-    """Return some entries of other contents as a content of their own."""
+    """Build an interned `Content` from device entries, without a node annotation."""
     return _content(orjson.dumps(["", entries]))
 
 
@@ -214,12 +209,9 @@ def newest(parts: Sequence[ResourceSlice]) -> list[ResourceSlice]:
 
 
 def check_skipped(parts: Sequence[ResourceSlice], features: Container[str]) -> None:
-    """Check that a node with some declared features can use the devices of its slices.
+    """Raise `SliceError` if a slice uses ``skipNodeOperations`` but the node's kubelet does not declare that feature.
 
-    Raises
-    ------
-    SliceError
-        kube-scheduler would free each claim with one of them, and bind no pod.
+    kube-scheduler would deallocate every claim with such a device and never bind the pod.
     """
     for part in () if CAN_SKIP in features else parts:
         if f'"{SKIPPED}":["'.encode() in part.content.data:
@@ -229,19 +221,16 @@ def check_skipped(parts: Sequence[ResourceSlice], features: Container[str]) -> N
 
 
 def check_groups(parts: Sequence[ResourceSlice]) -> None:
-    """Check that any partitions of a GPU can be used together where their memory does not overlap, as plans assume.
+    """Raise `SliceError` if the partitions of one GPU have no ``compatibilityGroups`` entry in common.
 
-    Raises
-    ------
-    SliceError
-        Their ``compatibilityGroups`` say otherwise.
+    Plans assume that any partitions can be used together as long as their memory does not overlap.
     """
     common: dict[str, set[str]] = {}
     for part in parts if any(b'"compatibilityGroups":["' in part.content.data for part in parts) else ():
         for entry in part.content.entries():
             is_partition = PARTITION_MARK in entry["name"]
             for use in entry.get("consumesCounters") or () if is_partition else ():
-                groups = set(use.get("compatibilityGroups") or ("",))  # no group is a group of its own
+                groups = set(use.get("compatibilityGroups") or ("",))  # devices without a group form their own
                 common[use["counterSet"]] = common.get(use["counterSet"], groups) & groups
                 if not common[use["counterSet"]]:
                     raise fields.SliceError(
@@ -251,16 +240,16 @@ def check_groups(parts: Sequence[ResourceSlice]) -> None:
 
 
 def barring(entry: JsonObject) -> Iterator[DeviceTaint]:
-    """Yield the taints of a device entry, or of a taint rule, that keep pods off."""
+    """Yield the NoSchedule and NoExecute taints of a device entry or taint rule."""
     for taint in entry.get("taints") or ():
         if taint.get("effect") in BARRING:
             yield DeviceTaint(taint["key"], taint.get("value") or "", taint["effect"])
 
 
 def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
-    """Add what a slice says of its devices, taken apart."""
+    """Complete `bare` with the slice's devices, split into shared content, node-specific attributes and taints."""
     annotations = item["metadata"].get("annotations") or {}
-    # A network driver keeps its addresses here: the claims that are left to kube-scheduler may select by them.
+    # A network driver's addresses stay unmasked, because claims that kube-scheduler allocates may select by them.
     hidden = (*COMMON_IDENTITIES, *vendors.ACCELERATORS.get(bare.driver, vendors.DEFAULT).identities)
     skipped = {SKIPPED: item["spec"][SKIPPED]} if item["spec"].get(SKIPPED) else {}
     entries: list[JsonObject] = []
@@ -284,15 +273,13 @@ def _filled(bare: ResourceSlice, item: JsonObject) -> ResourceSlice:
 def masked(
     entry: JsonObject, driver: str, hidden: Sequence[str], added: JsonObject | None = None
 ) -> tuple[JsonObject, list[tuple[str, str, str]]]:
-    """Return a device entry without taints and some attributes, and these as (device, attribute, value).
+    """Remove a device entry's taints, mask its `hidden` attributes, and merge in the `added` fields.
 
-    Raises
-    ------
-    ValueError
-        One of them is no string.
+    Return the new entry and the masked values as (device, attribute, value). Raise ValueError if such a value is not a
+    string.
     """
     shared, name = {key: value for key, value in entry.items() if key != "taints"}, entry["name"]
-    body = entry.get("basic", entry)  # v1beta1 has one level more
+    body = entry.get("basic", entry)  # v1beta1 nests the fields under `basic`
     attributes, identities = dict(body.get("attributes") or {}), []
     for key, short in _spellings(driver, tuple(hidden)):
         if key in attributes:
@@ -304,7 +291,7 @@ def masked(
 
 @lru_cache(maxsize=64)
 def _spellings(driver: str, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
-    """Return the keys of some attributes without and with the driver's domain, each with its name."""
+    """Return (key, attribute name) for both the plain and the driver-qualified key of each attribute."""
     return tuple((prefix + name, name) for prefix in ("", f"{driver}/") for name in names)
 
 
@@ -321,5 +308,5 @@ def _content(data: bytes) -> Content:
 
 @lru_cache(maxsize=4096)
 def _interned(digest: bytes, data: bytes) -> Content:
-    """Return the one value for equal content."""
+    """Return one shared `Content` instance for equal data."""
     return Content(digest, data)

@@ -1,4 +1,4 @@
-"""DeviceTaintRules: taints that an administrator puts on devices from outside."""
+"""Parses DeviceTaintRules, with which administrators taint devices independently of the driver."""
 
 from dataclasses import dataclass
 
@@ -12,14 +12,14 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A taint and the devices that it is for; "" selects any driver, pool or device.
+    """A parsed DeviceTaintRule. An empty `driver`, `pool` or `device` matches any.
 
     Attributes
     ----------
     device_class : str
-        Only devices that its selectors hold for; until Kubernetes 1.34, as `selectors`.
+        Restricts the rule to devices of this class. Like `selectors`, it exists only up to Kubernetes 1.34.
     selectors : tuple of str
-        CEL expressions; all must hold.
+        CEL expressions, all of which must match.
     """
 
     name: str
@@ -31,7 +31,7 @@ class Rule:
     selectors: tuple[str, ...] = ()
 
     def selects(self, driver: str, pool: str, device: str) -> bool:
-        """Return whether the names of a device suffice to say that the rule is for it; class and selectors ask for more."""
+        """Return whether the rule matches a device by name. Always false for a rule with a DeviceClass or CEL selectors."""
         if self.device_class or self.selectors:
             return False
         wanted = (self.driver, self.pool, self.device)
@@ -39,11 +39,9 @@ class Rule:
 
 
 def read(item: JsonObject) -> Rule:
-    """Project a DeviceTaintRule; `taint` is None for effects that keep no pod off.
+    """Parse a DeviceTaintRule. `taint` is None if the rule selects nothing or its effect does not block pods.
 
-    Notes
-    -----
-    A selector that is missing selects nothing, one without fields everything, as in the API.
+    As in the API, a missing selector matches no device and an empty selector matches all.
     """
     spec, name = item["spec"], item["metadata"]["name"]
     taints = tuple(resource_slices.barring({"taints": [spec["taint"]]}))
@@ -51,7 +49,7 @@ def read(item: JsonObject) -> Rule:
     if selector is None:
         return Rule(name, None)
     unknown = selector.keys() - {"driver", "pool", "device", "deviceClassName", "selectors"}
-    if unknown:  # it is for fewer devices than the known fields select
+    if unknown:  # ignoring these fields would taint too many devices
         log.warning("a taint rule selects by unknown fields, and is not followed", rule=name, fields=sorted(unknown))
         return Rule(name, None)
     fields = {field: selector.get(field) or "" for field in ("driver", "pool", "device")}

@@ -1,4 +1,4 @@
-"""Whose a pod is, by the labels of the pod, its owner and its namespace."""
+"""Resolves a pod's tenant from the labels of the pod, its owner and its namespace."""
 
 from collections.abc import Callable, Mapping
 
@@ -12,20 +12,20 @@ def of(
     owner: str = "",
     may_name: Callable[[str, str], bool] | None = None,
 ) -> str:
-    """Return the tenant of a pod.
+    """Resolve a pod's tenant: the namespace's forced tenant, else the pod's, the owner's, or the namespace's default.
 
     Parameters
     ----------
     labels : Mapping
-        Those of the namespace.
+        The namespace's labels.
     pod, owner : str
-        Tenants that the pod and its owner name, "" for none.
+        The tenant labels of the pod and of its owner, or "".
     may_name : callable, optional
-        Whether a namespace may name a tenant. If not, the pod counts for the namespace's own.
+        Returns whether a namespace may use a tenant. If not, the namespace's default tenant applies.
     """
     if only := labels.get(names.ONLY_TENANT):
         return only
     usual = labels.get(names.TENANT) or namespace
-    # The webhook gives pods without a label the usual tenant. It can't see their owner, whose label comes before that.
+    # The webhook gives unlabelled pods the default tenant. It cannot see the owner, whose label takes precedence.
     named = owner if owner and pod in ("", usual) else pod or usual
     return named if named == usual or may_name is None or may_name(namespace, named) else usual

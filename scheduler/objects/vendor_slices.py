@@ -1,4 +1,4 @@
-"""The slices of the drivers in `vendors`: which of their devices Muster plans, and a network driver's NICs on a node."""
+"""Splits the slices of the drivers in `vendors` into whole devices, which Muster allocates, and the rest. Also adds NICs."""
 
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
@@ -10,7 +10,7 @@ from scheduler.objects import node_devices, resource_slices
 from scheduler.objects.resource_slices import Content, ResourceSlice
 
 Entries = Mapping[str, tuple[str, JsonObject]]
-"""Driver and entry of each device, by its name."""
+"""Maps a device name to its driver and its slice entry."""
 
 
 def whole(part: ResourceSlice) -> ResourceSlice:
@@ -26,7 +26,7 @@ def rest(part: ResourceSlice) -> ResourceSlice | None:
 
 
 def count_whole(parts: Sequence[ResourceSlice]) -> int:
-    """Return how many whole devices the newest slices of a driver have on a node; 0 unless they are the node's pool."""
+    """Count the whole devices in the newest generation of a driver's slices. Return 0 if a pool is not named after its node."""
     if any(part.pool != part.node for part in parts):
         return 0
     generation = max(part.generation for part in parts)
@@ -35,7 +35,7 @@ def count_whole(parts: Sequence[ResourceSlice]) -> int:
 
 @lru_cache(maxsize=4096)
 def _split(driver: str, content: Content) -> tuple[frozenset[str], Content, Content | None]:
-    """Return the names of the whole devices, their entries, and those of the others."""
+    """Split slice content into (names of whole devices, their content, the remaining content or None)."""
     entries = content.entries()
     try:
         names = frozenset(device.name for device in whole_reader.whole(fields.devices([_item(driver, entries)])))
@@ -51,7 +51,7 @@ def _item(driver: str, entries: Sequence[JsonObject]) -> JsonObject:
 
 
 def nic_entries(parts: Sequence[ResourceSlice]) -> Entries:
-    """Return the whole devices in the slices of one network driver on a node; none while these can't be read."""
+    """Return the whole devices in one network driver's slices for a node, or {} if the slices are incomplete or unreadable."""
     try:
         current = resource_slices.newest(parts) if count_whole(parts) else []
     except fields.SliceError:
@@ -60,9 +60,10 @@ def nic_entries(parts: Sequence[ResourceSlice]) -> Entries:
 
 
 def has_lost_attributes(name: str, before: Entries, current: Entries) -> bool:
-    """Return whether a NIC is published with less than before, as dranet does while its interface is in a pod.
+    """Return whether a NIC is now published without some of its earlier attributes.
 
-    Selectors that suited it would take its node for one without such NICs, where a gang only has to wait for them.
+    dranet does this while the interface is in a pod. Selectors would then conclude that the node has no such NIC, when
+    a gang only has to wait for it.
     """
     if name not in before or name not in current:
         return False
@@ -71,7 +72,7 @@ def has_lost_attributes(name: str, before: Entries, current: Entries) -> bool:
 
 
 def with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
-    """Return a node with the NICs of network drivers beside its GPUs; without any, if one of them can't be read."""
+    """Return the node with the NICs of network drivers added, or unchanged if any of them is unreadable."""
     try:
         return _with_nics(machine, entries, in_use)
     except ValueError:

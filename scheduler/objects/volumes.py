@@ -1,4 +1,4 @@
-"""PersistentVolumes, their claims and StorageClasses: on which nodes a volume can be used."""
+"""Parses storage objects to determine which nodes can use a volume."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -8,30 +8,30 @@ from scheduler.model import node_admission, quantities
 from scheduler.objects import node_selection
 
 Terms = tuple[tuple[node_admission.Requirement, ...], ...]
-"""One has to hold whole; () for every node."""
+"""Node selector terms: a node must meet all requirements of at least one term. () matches every node."""
 
 KINDS = ("volumeclaims", "volumes", "storageclasses")
-"""The mirror's names of the objects that say which volume a pod gets."""
+"""The mirror stores whose objects determine which volume a pod gets."""
 
 ZONES = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
-"""Labels of volumes that bind them to nodes with one of the values, which "__" sets apart."""
+"""Volume labels that restrict a volume to nodes with one of the label's values, which are separated by "__"."""
 
 FORMER_ZONES = ("failure-domain.beta.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/region")
-"""Old volumes have these instead; kube-scheduler compares them with the `ZONES` of nodes that lack them."""
+"""Deprecated zone labels on old volumes. For nodes without them, kube-scheduler compares the `ZONES` labels instead."""
 
 ZONE_LABELS = dict(zip((*ZONES, *FORMER_ZONES), ZONES * 2, strict=True))
-"""All of them, each with the label that a node may have in its place."""
+"""Maps every zone or region label, current or deprecated, to its current equivalent."""
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 
 FORMER_CLASS = "volume.beta.kubernetes.io/storage-class"
-"""Annotation of volumes and claims that goes before the field."""
+"""The legacy annotation on volumes and claims that overrides ``storageClassName``."""
 
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
-"""Of classes whose volumes an administrator has made beforehand."""
+"""The provisioner of StorageClasses whose volumes are provisioned statically."""
 
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
-"""Annotation of claims."""
+"""The PersistentVolumeClaim annotation that names the node for which a volume is being provisioned."""
 
 MIGRATED = {
     "kubernetes.io/aws-ebs": ("awsElasticBlockStore", "ebs.csi.aws.com"),
@@ -42,10 +42,10 @@ MIGRATED = {
     "kubernetes.io/portworx-volume": ("portworxVolume", "pxd.portworx.com"),
     "kubernetes.io/vsphere-volume": ("vsphereVolume", "csi.vsphere.vmware.com"),
 }
-"""The field of a volume, and the storage driver that attaches it now, by the provisioner that Kubernetes had built in."""
+"""Maps each in-tree provisioner to its volume source field and the CSI driver that replaced it."""
 
 TRANSLATED = ("awsElasticBlockStore", "cinder", "gcePersistentDisk", "vsphereVolume")
-"""Of these fields, those whose former zone labels csi-translation-lib turns into the labels of the driver."""
+"""The in-tree volume sources whose deprecated zone labels csi-translation-lib converts to the CSI driver's labels."""
 
 INLINE = {
     "awsElasticBlockStore": "volumeID",
@@ -54,36 +54,40 @@ INLINE = {
     "gcePersistentDisk": "pdName",
     "portworxVolume": "volumeID",
 }
-"""Fields of a pod's volume that kube-scheduler counts as attached, each with its field that names the disk."""
+"""Inline volume sources that count against a node's attach limit, each with the field that identifies the disk."""
 
 FOR_ONE_POD = "ReadWriteOncePod"
 
 ONE_NODE = frozenset(("ReadWriteOnce", FOR_ONE_POD))
-"""Access modes of volumes that are attached to one node at a time: disks, which are somewhere."""
+"""The access modes of volumes that attach to one node at a time, typically disks in a fixed location."""
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeClaim:
-    """A PersistentVolumeClaim; `volume` "" while it names none, `storage_class` None for the default one and "" for none.
+    """A parsed PersistentVolumeClaim.
 
     Attributes
     ----------
+    volume : str
+        The ``volumeName``, or "".
+    storage_class : str or None
+        None means the default class, and "" means no class.
     mib : int
-        The least size of its volume.
+        The requested size.
     selected : str
-        The node for whose sake its volume is being made, "" for none; kube-scheduler takes no other.
+        The node for which the volume is being provisioned, or "". kube-scheduler accepts no other node.
     deleting : bool
-        No further pod gets it.
+        The claim is being deleted, so no new pod can use it.
     bound : bool
-        The volume that it names, if it names one, is its own.
+        The phase is neither Pending nor Lost.
     raw : bool
-        It wants a block device, and no file system.
+        The claim requests a raw block device.
     labels : tuple of Requirement
-        What it asks of the labels of a volume that exists.
+        The label selector for existing volumes.
     attributes : str
-        Its VolumeAttributesClass, "" for none: a volume has to have the same.
+        The VolumeAttributesClass, or "". A volume must have the same one.
     owner : str
-        UID of its controller, "" for none.
+        The UID of the controlling owner, or "".
     """
 
     volume: str = ""
@@ -101,12 +105,14 @@ class VolumeClaim:
 
 @dataclass(frozen=True, slots=True)
 class AttachLimits:
-    """How many volumes of each storage driver can be attached to a node, as its CSINode says; sorted.
+    """A node's volume attach limits from its CSINode.
 
     Attributes
     ----------
+    most : tuple of (str, int)
+        The limit of each CSI driver that has one, sorted.
     drivers : tuple of str
-        All drivers that are on the node, also those without a limit.
+        All drivers on the node, including drivers without a limit.
     """
 
     node: str
@@ -116,7 +122,7 @@ class AttachLimits:
 
 @dataclass(frozen=True, slots=True)
 class VolumeAttachment:
-    """A PersistentVolume that is attached to a node, or is about to be; `volume` is "" for one that a pod names inline."""
+    """A volume that is attached, or being attached, to a node. `volume` is "" for an inline volume."""
 
     node: str
     driver: str
@@ -125,14 +131,14 @@ class VolumeAttachment:
 
 @dataclass(frozen=True, slots=True)
 class StorageDriver:
-    """A CSIDriver.
+    """A parsed CSIDriver.
 
     Attributes
     ----------
     counted : bool
-        It says how much storage is free, and wants pods where there is enough.
+        ``storageCapacity``: pods must go to nodes where the driver reports enough free storage.
     expected : bool
-        It wants no pod with its volumes on a node that has not registered it.
+        ``preventPodSchedulingIfMissing``: pods must go to nodes where the driver is registered.
     """
 
     counted: bool = False
@@ -141,20 +147,20 @@ class StorageDriver:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """A PersistentVolume, with the nodes that can use it.
+    """A parsed PersistentVolume, with the nodes that can use it.
 
     Attributes
     ----------
     driver : str
-        Storage driver that attaches it; "" for none.
+        The CSI driver that attaches the volume, or "".
     free : bool
-        No claim is bound to it.
+        No claim is bound to the volume.
     meant_for : str
-        The only claim, as ``namespace/name``, that may be bound to it; "" for any.
+        The ``claimRef`` as ``namespace/name``, or "" if any claim may bind.
     raw : bool
-        It is a block device without a file system.
+        The volume is a raw block device.
     affinity : Terms
-        Its `nodes` without what its labels add.
+        The node affinity alone. `nodes` also includes the zone labels.
     """
 
     nodes: Terms = ()
@@ -171,11 +177,11 @@ class Volume:
 
     @property
     def zones(self) -> dict[str, tuple[str, ...]]:
-        """Return those of the `ZONE_LABELS` that it has, each with its values."""
+        """Return the volume's zone and region labels, each split into its allowed values."""
         return _zones(self.labels)
 
     def among(self, labelled: Collection[frozenset[str]]) -> Terms:
-        """Return its `nodes` in a cluster whose nodes have these sets of the `ZONE_LABELS`."""
+        """Return the volume's node selector terms, adapted to the combinations of zone label keys that the nodes have."""
         zones = self.zones
         if not zones or not labelled:
             return self.nodes
@@ -183,7 +189,7 @@ class Volume:
         return tuple(sorted((*term, *way) for term in self.affinity or ((),) for way in ways))
 
     def suits(self, key: str, claim: VolumeClaim, storage_class: str) -> bool:
-        """Return whether a claim of a class can be bound to it; of one that it is meant for, class and labels don't count."""
+        """Return whether a claim can bind to this volume. If ``claimRef`` names the claim, class and labels are ignored."""
         fits = self.mib >= claim.mib and (self.raw, self.attributes) == (claim.raw, claim.attributes)
         if not (self.free and fits and claim.modes <= self.modes):
             return False
@@ -194,18 +200,18 @@ class Volume:
 
 @dataclass(frozen=True, slots=True)
 class StorageClass:
-    """A StorageClass, with the nodes for which it makes volumes.
+    """A parsed StorageClass. `nodes` holds its ``allowedTopologies``.
 
     Attributes
     ----------
     waits : bool
-        A claim is bound when its first pod has a node, not before.
+        The binding mode is WaitForFirstConsumer.
     makes : bool
-        It makes volumes, instead of taking those that exist.
+        The class provisions volumes dynamically.
     driver : str
-        Storage driver of the volumes that it makes.
+        The CSI driver of the provisioned volumes.
     uid : str
-        Its parameters can only be mended by making it anew.
+        Detects that the class was recreated, which is the only way to fix its parameters.
     """
 
     nodes: Terms = ()
@@ -218,14 +224,14 @@ class StorageClass:
 
 @dataclass(frozen=True, slots=True)
 class StorageCapacity:
-    """How large a volume of a class can be on some nodes, as their storage driver says.
+    """A parsed CSIStorageCapacity: the largest volume of a class that can be provisioned for a set of nodes.
 
     Attributes
     ----------
     nodes : tuple of Requirement, or None
-        What the labels of these nodes fulfil; None for no node.
+        The node label selector. None matches no node.
     free_mib : int
-        How large all new volumes can be together; 0 where the driver does not say.
+        The total capacity for new volumes, or 0 if the driver does not report it.
     """
 
     storage_class: str
@@ -235,7 +241,6 @@ class StorageCapacity:
 
 
 def read_claim(item: JsonObject) -> VolumeClaim:
-    """Project a PersistentVolumeClaim."""
     spec = item.get("spec") or {}
     size = ((spec.get("resources") or {}).get("requests") or {}).get("storage", 0)
     modes = frozenset(spec.get("accessModes") or ())
@@ -260,7 +265,6 @@ def read_claim(item: JsonObject) -> VolumeClaim:
 
 
 def read_volume(item: JsonObject) -> Volume:
-    """Project a PersistentVolume."""
     spec, phase = item.get("spec") or {}, (item.get("status") or {}).get("phase") or "Available"
     claim = spec.get("claimRef") or {}
     return Volume(
@@ -279,12 +283,12 @@ def read_volume(item: JsonObject) -> Volume:
 
 
 def _migrated_driver(spec: JsonObject) -> str:
-    """Return the CSI driver that has taken over a volume of a built-in kind; "" for other volumes."""
+    """Return the CSI driver that replaces a volume's in-tree plugin, or "" if the volume is not in-tree."""
     return next((driver for field, driver in MIGRATED.values() if field in spec), "")
 
 
 def _zones(labels: Iterable[tuple[str, str]]) -> dict[str, tuple[str, ...]]:
-    """Return the values of a volume's `ZONE_LABELS`; kube-scheduler ignores a label of which one is empty."""
+    """Split a volume's zone labels into their values. Like kube-scheduler, ignore a label that contains an empty value."""
     split = ((key, tuple(sorted(value.split("__")))) for key, value in labels if key in ZONE_LABELS)
     return {key: values for key, values in split if all(values)}
 
@@ -292,8 +296,11 @@ def _zones(labels: Iterable[tuple[str, str]]) -> dict[str, tuple[str, ...]]:
 def _in_zones(
     zones: Mapping[str, tuple[str, ...]], keys: frozenset[str], used: frozenset[str]
 ) -> Iterator[node_admission.Requirement]:
-    """Yield what the zones of a volume ask of nodes that have some of the zone labels which the cluster uses."""
-    if not keys:  # kube-scheduler takes a node without any for part of a cluster of one zone
+    """Yield the requirements that a volume's `zones` impose on nodes that have exactly the zone label `keys`.
+
+    `used` contains every zone label key that occurs on any node.
+    """
+    if not keys:  # kube-scheduler assumes that a node without zone labels is in a single-zone cluster
         yield from (node_admission.Requirement(key, "DoesNotExist") for key in sorted(used or ZONES))
         return
     for key, values in zones.items():
@@ -304,7 +311,7 @@ def _in_zones(
 
 
 def _class(item: JsonObject) -> str | None:
-    """Return the StorageClass that a volume or a claim names, None for one that names none."""
+    """Return the StorageClass name of a volume or claim, preferring the legacy annotation, or None if it is unset."""
     named: str | None = (item["metadata"].get("annotations") or {}).get(FORMER_CLASS)
     return (item.get("spec") or {}).get("storageClassName") if named is None else named
 
@@ -314,7 +321,7 @@ def _holds(requirements: tuple[node_admission.Requirement, ...], labels: Mapping
 
 
 def _affinity(item: JsonObject) -> Terms:
-    """Return the terms of a volume's nodes. kube-scheduler reads today's zone labels for some migrated ones."""
+    """Parse a volume's node affinity. Like kube-scheduler, translate deprecated zone keys for some CSI-migrated volumes."""
     spec = item.get("spec") or {}
     required = (spec.get("nodeAffinity") or {}).get("required") or {}
     keys = ZONE_LABELS if any(field in spec for field in TRANSLATED) else {}
@@ -331,7 +338,6 @@ def _nodes(item: JsonObject) -> Terms:
 
 
 def read_class(item: JsonObject) -> StorageClass:
-    """Project a StorageClass."""
     terms = (
         tuple(
             node_admission.Requirement(expression["key"], "In", tuple(sorted(expression["values"])))
@@ -352,13 +358,12 @@ def read_class(item: JsonObject) -> StorageClass:
 
 
 def read_driver(item: JsonObject) -> StorageDriver:
-    """Project a CSIDriver."""
     spec = item.get("spec") or {}
     return StorageDriver(bool(spec.get("storageCapacity")), bool(spec.get("preventPodSchedulingIfMissing")))
 
 
 def read_capacity(item: JsonObject) -> StorageCapacity:
-    """Project a CSIStorageCapacity; the largest possible volume counts where the driver names it."""
+    """Parse a CSIStorageCapacity. The size limit is ``maximumVolumeSize`` if set, and ``capacity`` otherwise."""
     room, selector = item.get("maximumVolumeSize") or item.get("capacity") or 0, item.get("nodeTopology")
     nodes = None if selector is None else tuple(node_selection.label_requirements(selector))
     return StorageCapacity(
@@ -367,7 +372,7 @@ def read_capacity(item: JsonObject) -> StorageCapacity:
 
 
 def read_limits(item: JsonObject) -> AttachLimits:
-    """Project a CSINode."""
+    """Parse the volume attach limits from a CSINode."""
     drivers = (item.get("spec") or {}).get("drivers") or ()
     counts = {driver["name"]: (driver.get("allocatable") or {}).get("count") for driver in drivers}
     limits = tuple(sorted((name, int(most)) for name, most in counts.items() if most is not None))
@@ -375,20 +380,19 @@ def read_limits(item: JsonObject) -> AttachLimits:
 
 
 def read_attachment(item: JsonObject) -> VolumeAttachment:
-    """Project a VolumeAttachment."""
     spec = item["spec"]
     return VolumeAttachment(spec["nodeName"], spec["attacher"], spec["source"].get("persistentVolumeName") or "")
 
 
 def inline_disks(spec: JsonObject) -> tuple[tuple[str, str], ...]:
-    """Return the disks that a pod names without a claim and that count for the limit of its node, with their drivers."""
+    """Return (disk, CSI driver) for a pod's inline volumes that count against the node's attach limit."""
     own = [(field, volume[field]) for volume in spec.get("volumes") or () for field in volume if field in INLINE]
     drivers = dict(MIGRATED.values()) if own else {}
     return tuple(sorted({(f"{field}/{source.get(INLINE[field])}", drivers[field]) for field, source in own}))
 
 
 def storage_class(name: str | None, known: Mapping[tuple[str, str], StorageClass]) -> tuple[str, StorageClass | None]:
-    """Return the StorageClass of a name, the default one for None; None for one that is not known, and for the name ""."""
+    """Look up a StorageClass, or the default class if `name` is None. Return its name and the class, or None if not found."""
     for (_, called), storage in known.items():
         if called == name or (name is None and storage.default):
             return called, storage
@@ -396,7 +400,7 @@ def storage_class(name: str | None, known: Mapping[tuple[str, str], StorageClass
 
 
 def joined(nodes: node_admission.Admission, several: Sequence[Terms]) -> node_admission.Admission:
-    """Return what is left of the nodes of a pod when all of its volumes have to be usable too."""
+    """Intersect a pod's node constraints with the node selector terms of each of its volumes."""
     selector, terms = set(nodes.selector), nodes.terms
     for each in several:
         if len(each) == 1:
