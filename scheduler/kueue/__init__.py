@@ -1,1 +1,1 @@
-"""Muster as an admission check of Kueue."""
+"""Implements a Kueue AdmissionCheck controller."""

@@ -1,23 +1,23 @@
-"""Muster as an admission check of Kueue, pure: what to ask the planner, and what to write into which Workload.
+"""The state machine of Muster's Kueue admission check. It does no I/O, and returns planner requests and status writes.
 
-A Workload with quota and a Pending check of ours is asked about once. Start makes the check Ready, Wait makes it Retry,
-Reject makes it Rejected. What Start reserved is held until the pods have come, or is given back when quota is lost, the
-Workload ends, or too much time passes.
+When a Workload has quota and Muster's check is Pending, the planner is requested once to reserve devices. Its answers
+`Start`, `Wait` and `Reject` set the check to Ready, Retry and Rejected. Reserved devices are held until the pods exist,
+and are freed if the Workload loses its quota, finishes or times out.
 
-Retry has Kueue evict the Workload and begin every check of it anew. So while another check is Pending, ours stays Pending
-in place of Retry, and the planner is asked again when the other has answered: nodes that a ProvisioningRequest is making
-would otherwise be given up each time. It also stays Pending for a job that runs and is to grow, whose pods Kueue would
-stop, and for room that ending pods are about to leave.
+Retry makes Kueue evict the Workload and reset all its checks, which would discard the nodes that a ProvisioningRequest
+is creating. So while another check is Pending, Muster's stays Pending too, and planning is retried when that check
+completes. It also stays Pending for a running job that is scaling up, whose pods Kueue would stop, and when terminating
+pods will soon free capacity.
 
-Ready holds for one reservation of quota. Kueue begins the checks anew when it evicts, but not when it takes the quota of a
-Workload that is not admitted yet, as for a stopped queue. With its next quota that would be admitted unasked, so the check
-is set back here.
+Ready is valid for one quota reservation. Kueue resets checks when it evicts a Workload, but not when it takes the quota
+of one that is not admitted yet, as in a stopped queue. This module then resets the check, or the Workload would next be
+admitted unchecked.
 
-Beside a ProvisioningRequest, Kueue assigns domains only when all checks are Ready. So that assignment is not waited for:
-the planner is asked without it, and again when it has come.
+With a ProvisioningRequest, Kueue assigns topology domains only after all checks are Ready. The planner therefore runs
+without the assignment first, and again when it arrives.
 
-Most Workloads give up their quota for the delay of a Retry (`quota_releases`). The others have it back at once, and
-their check stays Pending for the delay.
+Most Workloads give up their quota during the Retry delay (`quota_releases`). The others regain it at once, and their
+check stays Pending during the delay.
 """
 
 import math
@@ -31,7 +31,7 @@ from scheduler.messages import reservation_answer
 from scheduler.objects import kueue
 
 CONTROLLER = "muster.dev/placement"
-"""``spec.controllerName`` of our AdmissionChecks."""
+"""The ``spec.controllerName`` of Muster's AdmissionChecks."""
 
 ACTIVE = "Active"
 """Muster evaluates the Workloads that have this admission check."""
@@ -44,16 +44,16 @@ Remedy: Remove `spec.parameters`.
 
 
 ANSWER_S = 30.0
-"""A Workload that the planner says nothing about for so long is sent to Retry, so that its quota serves others."""
+"""The timeout for the planner's answer. After it, the check is set to Retry so that other Workloads can use the quota."""
 
 
 PROVISIONING = "kueue.x-k8s.io/provisioning-request"
-"""Controller of the checks that make nodes."""
+"""The controller name of Kueue's ProvisioningRequest checks, which create nodes."""
 
 SETTLE_S = 600.0
-"""Nodes that a ProvisioningRequest has made publish their devices within this time: their drivers are installed first.
+"""The time allowed for newly provisioned nodes to install their drivers and publish their devices.
 
-cluster-autoscaler keeps such nodes for as long.
+cluster-autoscaler keeps such nodes for the same time.
 """
 
 SCALED = "the job was scaled after its admission; its GangPlacement says where it runs"
@@ -67,14 +67,14 @@ NOT_STOPPED = (
 
 @dataclass(frozen=True, slots=True)
 class Reserve:
-    """Ask the planner for a place; it answers later, once."""
+    """A request to the planner to reserve devices for a Workload. The planner answers once, asynchronously."""
 
     workload: kueue.Workload
 
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Have the planner give back what it reserved, or forget the question."""
+    """A request to the planner to free a Workload's reserved devices, or to drop its pending reservation request."""
 
     uid: str
     key: str
@@ -83,7 +83,7 @@ class Cancel:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """Write our entries of ``status.admissionChecks``, unless the Workload has changed since `workload`."""
+    """A write of Muster's ``status.admissionChecks`` entries, conditional on the resourceVersion of `workload`."""
 
     workload: kueue.Workload
     entries: tuple[Mapping[str, Any], ...]
@@ -92,7 +92,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """Take back Ready or Retry of a Workload without quota, unless it has changed since `workload`."""
+    """A write that resets Muster's check to Pending on a Workload without quota, conditional on its resourceVersion."""
 
     workload: kueue.Workload
     entries: tuple[Mapping[str, Any], ...]
@@ -101,7 +101,7 @@ class Reset:
 
 @dataclass(frozen=True, slots=True)
 class Activate:
-    """Write the condition Active of an AdmissionCheck."""
+    """A write of an AdmissionCheck's Active condition."""
 
     check: kueue.AdmissionCheck
     active: bool
@@ -115,27 +115,27 @@ Effect = Reserve | Cancel | Write
 
 @dataclass(slots=True)
 class _Case:
-    """A Workload that the planner was asked about.
+    """The state of one Workload's reservation request to the planner.
 
     Attributes
     ----------
     since : float
-        When it was asked, or answered, in seconds of the epoch.
+        The Unix time of the request, or of the answer once there is one.
     seen : bool
-        Whether a state other than Pending was read back since the answer. Until then a Pending check is an old copy and
-        no new question.
+        Whether a state other than Pending was observed after the answer. Until then, Pending is a stale read and not a
+        new request from Kueue.
     here : bool
-        Whether the pods have come.
+        Whether the pods exist.
     again_at : float or None
-        When the planner is asked again while the check stays Pending: infinity until the other checks have answered.
+        When to retry planning while the check stays Pending. Infinity means after the other checks complete.
     pending : str
-        What the check says meanwhile.
+        The check's message until that retry.
     noted : bool
-        Whether that is written, or under way.
+        Whether that message is written or being written.
     runs : bool
-        Whether pods of the job ran when it was last asked about.
+        Whether the job had running pods at the time of the last request.
     reworded : bool
-        Whether the message of the answer was replaced by what has become of the devices.
+        Whether the answer's message was replaced by an update about the reserved devices.
     """
 
     workload: kueue.Workload
@@ -151,7 +151,7 @@ class _Case:
 
 
 class CheckedWorkloads:
-    """All cases. Every method takes the time in seconds of the epoch where it needs it, and returns what is to be done."""
+    """Tracks the admission check state of all Workloads. Methods return the effects to carry out, and `now` is Unix time."""
 
     def __init__(self, answer_s: float = ANSWER_S, hold_s: float = reservation_answer.HOLD_S) -> None:
         self.answer_s, self.hold_s = answer_s, hold_s
@@ -160,16 +160,16 @@ class CheckedWorkloads:
         self.workloads: dict[str, kueue.Workload] = {}
         self._cases: dict[str, _Case] = {}
         self._without_quota: set[str] = set()
-        self._lost: dict[str, str] = {}  # what a check that was Pending says since its Workload has lost its quota
+        self._lost: dict[str, str] = {}  # by UID, the Pending message of Workloads that lost their quota
         self._releases = quota_releases.QuotaReleases(self.checks)
 
     @property
     def open(self) -> tuple[str, ...]:
-        """Return the UIDs of the Workloads for which something is asked or held."""
+        """Return the UIDs of the Workloads whose check is Ready or is awaiting the planner's answer."""
         return tuple(uid for uid, case in self._cases.items() if _is_standing(case))
 
     def check_changed(self, check: kueue.AdmissionCheck, now: float) -> list[Effect]:
-        """Take over an AdmissionCheck; its Workloads may have been read before it."""
+        """Handle an added or updated AdmissionCheck. If it is a new Muster check, reprocess the Workloads already seen."""
         if check.controller != CONTROLLER:
             effects = self.check_gone(check.name)
             if check.controller == PROVISIONING:
@@ -184,13 +184,13 @@ class CheckedWorkloads:
         return effects
 
     def check_gone(self, name: str) -> list[Effect]:
-        """Forget an AdmissionCheck. Kueue takes its entries out of the Workloads, which gives their devices back."""
+        """Forget a deleted AdmissionCheck. Reservations are freed later, when Kueue removes its entries from the Workloads."""
         self.checks.pop(name, None)
         self.provisioning.discard(name)
         return []
 
     def changed(self, workload: kueue.Workload, now: float) -> list[Effect]:
-        """Take over a Workload as it is now."""
+        """Handle an added or updated Workload: request, renew or cancel its reservation, and update its check."""
         uid, states = workload.uid, self._states(workload)
         self.workloads[uid] = workload
         self._releases.changed(workload)
@@ -207,13 +207,13 @@ class CheckedWorkloads:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         before, case.workload = case.workload, workload
         if before.unclaimed and not workload.unclaimed and _is_standing(case):
-            effects = self._open(workload, now)  # its devices go to the gang of its job
+            effects = self._open(workload, now)  # move the reserved devices to the gang of its job
             self._cases[uid].reworded = True
             return effects
         scaled = _counts(before) != _counts(workload)
         changed = scaled or (before.priority, before.additions) != (workload.priority, workload.additions)
         if (_is_kept(case) and changed) or (_is_awaited(case) and _assignments(before) != _assignments(workload)):
-            # No Cancel: other gangs could take all the devices between it and the new question.
+            # Do not cancel first: other gangs could take the devices before the new request.
             return self._open(workload, now)
         outdated = SCALED if scaled else GOES_ON if _goes_on(before, workload) else ""
         if outdated and isinstance(case.answer, reservation_answer.Start) and (case.answer.gang or case.runs):
@@ -224,35 +224,35 @@ class CheckedWorkloads:
             return []
         if states != {"Pending"}:
             case.seen = True
-        elif case.seen:  # Kueue asks anew
+        elif case.seen:  # Kueue has reset the check
             return [*self._close(uid, "Kueue asks again"), *self._open(workload, now)]
         return self._report(case, now)
 
     def flavor_changed(self, name: str, now: float) -> list[Effect]:
-        """Ask again for the Workloads whose pods will get other node labels or tolerations than devices are kept for."""
+        """Replan the Ready, not yet admitted Workloads that use a ResourceFlavor whose node labels or tolerations changed."""
         return self.renew(lambda workload: any(name in podset.flavors for podset in workload.podsets), now)
 
     def renew(self, is_outdated: Callable[[kueue.Workload], bool], now: float) -> list[Effect]:
-        """Ask again for those of the Ready Workloads that are not admitted yet whose devices may not suit any more."""
+        """Request a new reservation for each Ready, not yet admitted Workload for which `is_outdated` is true."""
         kept = [case.workload for case in self._cases.values() if _is_kept(case)]
         return [effect for workload in filter(is_outdated, kept) for effect in self._open(workload, now)]
 
     def gone(self, uid: str) -> list[Effect]:
-        """Take note that a Workload was deleted."""
+        """Forget a deleted Workload and cancel its reservation."""
         self.workloads.pop(uid, None)
         self._lost.pop(uid, None)
         return self._close(uid, "the Workload was deleted")
 
     def listed(self, workloads: Iterable[kueue.Workload], now: float) -> list[Effect]:
-        """Take over a new list; what is not in it is gone."""
+        """Resynchronize with a full list of Workloads. Workloads missing from the list count as deleted."""
         there = {workload.uid: workload for workload in workloads}
         effects = [effect for uid in set(self.workloads) - set(there) for effect in self.gone(uid)]
         return effects + [effect for workload in there.values() for effect in self.changed(workload, now)]
 
     def answered(self, uid: str, answer: reservation_answer.Answer, now: float) -> list[Effect]:
-        """Take the planner's answer; one that comes too late is given back.
+        """Apply the planner's answer to a Workload's check. A reservation that arrives too late is cancelled.
 
-        Wait or Reject after Start withdraws the reservation, as long as the job is not admitted.
+        `Wait` or `Reject` after `Start` withdraws the reservation, unless the Workload is already admitted.
         """
         case = self._cases.get(uid)
         starts = isinstance(answer, reservation_answer.Start)
@@ -262,16 +262,16 @@ class CheckedWorkloads:
         if starts and case.answer:
             return self.reworded(uid, answer.message, now)
         if case.workload.admitted and not starts:
-            # Its job may run already, so nothing is taken from it; its pods wait in the planner's own queue.
+            # The job may already be running, so its admission stands. Its pods wait in Muster's own queue.
             if case.answer is None and self._states(case.workload) == {"Ready"}:
                 case.answer = reservation_answer.Start("", "", "")
-                cancel = Cancel(uid, case.workload.key, answer.message)  # what was kept for the question before
+                cancel = Cancel(uid, case.workload.key, answer.message)  # frees the previous request's devices
                 return [cancel, *self.reworded(uid, reservation_answer.NOTHING_KEPT, now)]
             return self.reworded(uid, reservation_answer.NOTHING_KEPT, now)
         return self._take(case, answer, now)
 
     def reworded(self, uid: str, message: str, now: float) -> list[Effect]:
-        """Have a check that stays Ready say what has become of the devices that it named."""
+        """Replace the message of a Ready check, to report what happened to its reserved devices. The state stays Ready."""
         case = self._cases.get(uid)
         if case is None or not isinstance(case.answer, reservation_answer.Start) or case.answer.message == message:
             return []
@@ -279,23 +279,26 @@ class CheckedWorkloads:
         return self._report(case, now)
 
     def pods_came(self, uid: str) -> list[Effect]:
-        """Take note that all pods are there: from now on the reservation is theirs, and time does not end it."""
+        """Record that all of a Workload's pods exist, so that its reservation no longer times out."""
         if uid in self._cases:
             self._cases[uid].here = True
         return []
 
     def kept_until(self, uid: str) -> float | None:
-        """Return when devices go back unless the pods have come; other devices for the same question do not put that off."""
+        """Return when a Ready Workload's reservation expires if its pods do not appear, or None if no pods are awaited.
+
+        Moving the reservation to other devices does not extend the deadline.
+        """
         case = self._cases.get(uid)
         return case.since + self.hold_s if case is not None and _is_awaited(case) else None
 
     def pods_run(self, uid: str, runs: bool) -> None:
-        """Take note of whether the job has pods that Retry or Rejected would stop."""
+        """Record whether the Workload's job has running pods, which Retry or Rejected would stop."""
         if uid in self._cases:
             self._cases[uid].runs = runs
 
     def tick(self, now: float) -> list[Effect]:
-        """End what has waited too long."""
+        """Process timers: expire requests and reservations, retry planning, and reset checks of Workloads without quota."""
         effects: list[Effect] = []
         for uid, case in tuple(self._cases.items()):
             effects += self._overdue(uid, case, now) if case.again_at is None else self._stay_pending(case, now)
@@ -329,19 +332,19 @@ class CheckedWorkloads:
         if case.here or isinstance(case.answer, reservation_answer.Wait | reservation_answer.Reject):
             return []
         if isinstance(case.answer, reservation_answer.Start) and not case.answer.gang:
-            return []  # nothing is kept for it
+            return []  # no devices are reserved
         if now - case.since <= (self.answer_s if case.answer is None else self.hold_s):
             return []
         what = "no decision" if case.answer is None else "not all pods were created"
         message = f"{what} within {now - case.since:.0f} s; the reserved devices were freed"
         cancel = Cancel(uid, case.workload.key, message)
-        if case.workload.admitted:  # its job may run; pods that come later wait in the planner's own queue
+        if case.workload.admitted:  # the job may be running; later pods wait in Muster's own queue
             case.here = True
             return [cancel, *self.reworded(uid, message, now)]
         return [cancel, *self._take(case, reservation_answer.Wait(message), now)]
 
     def _take(self, case: _Case, answer: reservation_answer.Answer, now: float) -> list[Effect]:
-        """Report an answer, unless it is one for which the check stays Pending."""
+        """Record the planner's answer and return its status write, or schedule a retry if the check must stay Pending."""
         if case.runs and isinstance(answer, reservation_answer.Reject):
             answer = reservation_answer.Wait(answer.message)
         if isinstance(answer, reservation_answer.Wait):
@@ -356,7 +359,7 @@ class CheckedWorkloads:
         return self._report(case, now)
 
     def _ask_again_at(self, case: _Case, answer: reservation_answer.Wait, now: float) -> float | None:
-        """Return when a gang without room is asked about again while its check stays Pending; None for a Retry."""
+        """Return when to retry planning while keeping the check Pending, or None if the check should be set to Retry."""
         if self._undecided(case.workload):
             return math.inf
         if answer.soon:
@@ -369,7 +372,7 @@ class CheckedWorkloads:
         return any(check.state == "Pending" and check.name not in self.checks for check in workload.checks)
 
     def _other_checks_changed(self, case: _Case, now: float) -> list[Effect]:
-        """Ask the planner when the last other check has answered."""
+        """Retry planning once no other controller's check is Pending, or once the Workload is admitted."""
         case.noted = False
         answered = case.again_at == math.inf and not self._undecided(case.workload)
         return self._ask_again(case, now) if answered or case.workload.admitted else []
@@ -379,11 +382,11 @@ class CheckedWorkloads:
         return [Reserve(case.workload)]
 
     def _stay_pending(self, case: _Case, now: float) -> list[Effect]:
-        """Ask again when it is time; until then the check says why it is Pending."""
+        """Retry planning if its time has come. Otherwise, make sure that the Pending check's message explains the wait."""
         if case.again_at is not None and now >= case.again_at:
             return self._ask_again(case, now)
         message = case.pending
-        if case.again_at == math.inf and now - case.since > self.answer_s:  # what it lacked may be free by now
+        if case.again_at == math.inf and now - case.since > self.answer_s:  # the last answer may be stale
             message = f"Muster retries when the other checks have answered; the last answer was {message}"
         message = message[: reservation_answer.MESSAGE_LENGTH]
         own = [check for check in case.workload.checks if check.name in self.checks]
@@ -395,7 +398,7 @@ class CheckedWorkloads:
         return [Report(case.workload, tuple({"name": check.name, **entry} for check in stale))]
 
     def _report(self, case: _Case, now: float) -> list[Effect]:
-        """Return what of the answer the Workload does not say yet."""
+        """Return the status write that records the planner's answer, or [] if the Workload already shows it."""
         assert case.answer is not None
         own = [check for check in case.workload.checks if check.name in self.checks]
         if not any(_is_stale(check, case.answer, case.reworded) for check in own):
@@ -407,22 +410,22 @@ class CheckedWorkloads:
 
 
 def _is_standing(case: _Case) -> bool:
-    """Return whether a Workload is Ready, or its answer is on the way."""
+    """Return whether the planner has answered `Start`, or its answer is still outstanding."""
     return (case.answer is None and case.again_at is None) or isinstance(case.answer, reservation_answer.Start)
 
 
 def _is_awaited(case: _Case) -> bool:
-    """Return whether a Workload is Ready, and its pods have not come."""
+    """Return whether a Workload's check is Ready and its pods do not exist yet."""
     return isinstance(case.answer, reservation_answer.Start) and not case.here
 
 
 def _is_kept(case: _Case) -> bool:
-    """Return whether a Workload is Ready, and its job has not been started."""
+    """Return whether a Workload's check is Ready, but the Workload is not admitted and its pods do not exist yet."""
     return _is_awaited(case) and not case.workload.admitted
 
 
 def _is_stale(check: kueue.Check, answer: reservation_answer.Answer, reworded: bool) -> bool:
-    """Return whether a check has another state than the answer, or names other devices."""
+    """Return whether a check's state, or its message about the reserved devices, differs from the planner's answer."""
     if check.state != reservation_answer.STATES[type(answer)]:
         return True
     follows = isinstance(answer, reservation_answer.Start) and (bool(answer.gang) or reworded)
@@ -430,7 +433,7 @@ def _is_stale(check: kueue.Check, answer: reservation_answer.Answer, reworded: b
 
 
 def _entry(check: kueue.Check, said: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the next entry of a check; only the message of one that stays Ready may change."""
+    """Build a check's new status entry. If it stays Ready, preserve its transition time and ``podSetUpdates``."""
     entry = {"name": check.name, **said}
     if check.state == said["state"] == "Ready":
         entry |= {"lastTransitionTime": timestamp(check.since_s), "podSetUpdates": list(check.updates)}
@@ -438,7 +441,7 @@ def _entry(check: kueue.Check, said: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
-    """Yield the condition that is to be written; none where it is right."""
+    """Yield a write of the AdmissionCheck's Active condition if it is outdated. A check with parameters is inactive."""
     active, reason, message = True, ACTIVE, "Muster plans the gangs of Workloads with this check"
     if check.parameters:
         active, reason = False, UNKNOWN_PARAMETERS
@@ -448,7 +451,7 @@ def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
 
 
 def _goes_on(before: kueue.Workload, after: kueue.Workload) -> bool:
-    """Return whether a pod set has just completed, and another has not: the check may name the places of that stage."""
+    """Return whether a pod set just completed while others continue, so that the check's message may be outdated."""
     return after.admitted and before.completed < after.completed and len(after.completed) < len(after.podsets)
 
 

@@ -1,4 +1,4 @@
-"""What the annotations of several pod sets mean together, where their pods will be one annotated gang."""
+"""Combines the annotations of several Kueue pod sets whose pods will form one annotation-defined gang."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -10,7 +10,7 @@ from scheduler.workloads.groups import group_labels
 
 
 def as_planned(gang: gangs.Gang, sets: Mapping[str, kueue.PodSet]) -> gangs.Gang:
-    """Return a gang that has a role for each pod set with the level, the order and the minimum that its pods will have."""
+    """Adjust a gang with one role per pod set to the topology level, role order and minimum that its real pods will have."""
     if len(sets) < 2:
         return gang
     written = {name: _written_role(podset) for name, podset in sets.items()}
@@ -22,12 +22,15 @@ def as_planned(gang: gangs.Gang, sets: Mapping[str, kueue.PodSet]) -> gangs.Gang
 
 
 def _written_role(podset: kueue.PodSet) -> str:
-    """Return the role on the pods of a set: the check writes one only where it names the gang too."""
+    """Return the role annotation that a pod set's pods will have.
+
+    The admission check defaults it to the pod set's name, but only if it also sets the gang name.
+    """
     return podset.template.annotations.get(names.ROLE, "" if identities.written_name(podset.template) else podset.name)
 
 
 def _with_one_level(gang: gangs.Gang) -> gangs.Gang:
-    """Return a gang without named roles in one domain, if all its pods ask for the same level."""
+    """If all roles have the same topology constraint, move it to the gang, so that all pods share one domain."""
     shared, *others = {role.constraint for role in gang.roles}
     if others or shared.together:
         return gang
@@ -36,7 +39,7 @@ def _with_one_level(gang: gangs.Gang) -> gangs.Gang:
 
 
 def _with_minimums(gang: gangs.Gang, sets: Mapping[str, kueue.PodSet]) -> gangs.Gang:
-    """Return a gang that needs the minimum of each role, if these differ; the pods above them come last."""
+    """If pod sets declare different minimums, make the gang require each role's minimum and rank optional pods last."""
     least = {
         name: annotations.read(each.template.annotations, name, whole=False).min_member for name, each in sets.items()
     }

@@ -1,4 +1,4 @@
-"""The admission check at work: changes of Kueue's objects in, questions to the planner and writes to the API out."""
+"""Runs the admission check: feeds it Kueue's watch events, forwards its requests to the planner, and writes statuses."""
 
 import asyncio
 import time
@@ -19,32 +19,32 @@ from scheduler.writer import fenced_client
 
 TICK_S = 1.0
 PAUSES = Backoff(0.2, 30.0)
-"""Before a write that failed is tried again."""
+"""The backoff for retrying a failed write."""
 
 log = structlog.get_logger()
 
 
 class Planner(Protocol):
-    """Who reserves devices. Both calls return at once."""
+    """The component that reserves devices for Workloads. Both methods return immediately."""
 
     def reserve(self, workload: kueue.Workload) -> None:
-        """Look for a place; `Controller.answer` is to be called once with the result, also when it is held already."""
+        """Start reserving devices for a Workload. Call `Controller.answer` once, even if they are already reserved."""
 
     def cancel(self, uid: str) -> None:
-        """Give back what is reserved for pods that have not come, or forget the question; a no-op where there is none."""
+        """Free the devices reserved for pods that do not exist yet, or drop the pending request. Otherwise do nothing."""
 
 
 class Controller:
-    """Carries out what the admission check decides about Workloads, for one leader.
+    """Carries out the admission check's decisions during one leadership term.
 
-    `changed`, `answer` and `pods_came` are called on the event loop and never wait; the writes are made by `run`.
+    `changed`, `answer` and `pods_came` are called on the event loop and never block. `run` performs the API writes.
 
     Parameters
     ----------
     api : FencedClient
-        Without patience: what fails is tried again here, after the other objects.
+        A client without retries. This class retries a failed write after writing the other objects.
     served : Mapping
-        The mirror's: the path that is watched, by kind, which says which version to write.
+        The mirror's watched path for each kind, which determines the API version to write.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class Controller:
         self._wake = asyncio.Event()
 
     def changed(self, change: mirror.Change) -> None:
-        """Take a change of one of `KINDS`."""
+        """Handle a watch event for a Workload, AdmissionCheck or ResourceFlavor."""
         workloads, now = self.workloads, self.clock()
         match change.kind, change.after:
             case kueue.WORKLOADS, None:
@@ -79,23 +79,23 @@ class Controller:
                 self._do(workloads.flavor_changed(flavor.name, now))
 
     def answer(self, uid: str, answer: reservation_answer.Answer) -> None:
-        """Take the planner's answer about a Workload."""
+        """Apply the planner's answer for a Workload, and queue the resulting status write."""
         self._do(self.workloads.answered(uid, answer, self.clock()))
 
     def renew(self, is_outdated: Callable[[kueue.Workload], bool]) -> None:
-        """Ask the planner again about some of the Workloads for which it keeps devices."""
+        """Replan each Ready, not yet admitted Workload for which `is_outdated` is true."""
         self._do(self.workloads.renew(is_outdated, self.clock()))
 
     def reword(self, uid: str, message: str) -> None:
-        """Take what has become of the devices of a Workload that is Ready."""
+        """Update the message of a Workload's Ready check, to report what happened to its reserved devices."""
         self._do(self.workloads.reworded(uid, message, self.clock()))
 
     def pods_came(self, uid: str) -> None:
-        """Take note that all pods of a Workload exist."""
+        """Record that all of a Workload's pods exist, so that its reservation no longer times out."""
         self.workloads.pods_came(uid)
 
     async def run(self) -> None:
-        """Write and watch the clock until cancelled."""
+        """Perform queued status writes and process timeouts until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._tick(), name="kueue deadlines")
             group.create_task(self._write_all(), name="kueue writes")
@@ -126,23 +126,23 @@ class Controller:
                     self._queue(f"check {effect.check.name}", effect)
 
     def _queue(self, key: str, effect: admission_check.Write) -> None:
-        self._writes[key] = effect  # a newer write of the same object takes the place of an older one
+        self._writes[key] = effect  # a newer write for the same object replaces an older one
         self._wake.set()
 
     async def _write(self, key: str) -> None:
-        """Write one object; what fails and may succeed later is tried again, unless a newer write has come."""
+        """Perform one queued status write. Retry failures with backoff, unless a newer write has replaced it."""
         effect = self._writes.pop(key)
         kind = kueue.WORKLOADS if isinstance(effect, admission_check.Report | admission_check.Reset) else kueue.CHECKS
         watched = self.served.get(kind)
         if watched is None:
-            return  # Kueue was taken away; when it comes back, everything is listed again
+            return  # Kueue was uninstalled; everything is listed again when it returns
         version = watched.removeprefix("/apis/").removesuffix(f"/{kind}")
         try:
             if isinstance(effect, admission_check.Report | admission_check.Reset):
                 await self._report(effect, version)
             else:
                 await self._activate(effect, version)
-        except (errors.Conflict, errors.NotFound):  # its newer state, which the mirror reports, brings a new write
+        except (errors.Conflict, errors.NotFound):  # the mirror's next update triggers a new write
             self._failures.pop(key, None)
         except errors.ApiError as error:
             self._later(key, effect, str(error))

@@ -1,7 +1,7 @@
-"""Workloads that Kueue can never admit, since it counts extended resources where Muster's webhook makes claims.
+"""Explains Workloads that Kueue can never admit because it counts extended resources that Muster converts to claims.
 
-Kueue asks no check about a Workload without quota, and its own message does not lead to the remedy. Its configuration is
-not in the API, so that message is the only evidence.
+Kueue runs no admission check for a Workload without quota, and its own message does not suggest the fix. Kueue's
+configuration is not visible in the API, so that message is the only evidence.
 """
 
 import re
@@ -22,7 +22,7 @@ Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], No
 
 
 def obstacle(workload: kueue.Workload, known: world.World) -> str:
-    """Say why Kueue can never admit a Workload as it is configured, and what helps; "" where nothing shows that."""
+    """Return a message, with a remedy, if Kueue's configuration prevents it from ever admitting a Workload, else ""."""
     assigned = any(podset.assignment for podset in workload.podsets)
     if workload.admitted or not (workload.refusal or assigned):
         return ""
@@ -56,7 +56,7 @@ def _claimed_classes(template: pods.Pod) -> list[str]:
 
 
 def report(known: world.World, record: Record) -> None:
-    """From now on, record an Event on each such Workload and on its job, whenever the obstacle is a new one."""
+    """Install a listener that records an Event on each inadmissible Workload and its job whenever the explanation changes."""
     reported: dict[mirror.Key, tuple[str, str]] = {}
 
     def changed(change: mirror.Change) -> None:

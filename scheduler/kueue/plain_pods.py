@@ -1,4 +1,4 @@
-"""Pods that exist before their Workload. They say more than it does: Kueue copies only the spec of one for each pod set."""
+"""Reads plain pods, which exist before their Workload and carry more detail: Kueue copies only one spec per pod set."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -14,9 +14,11 @@ POD_SET = f"{kueue.GROUP}/role-hash"
 def coming(
     identity: observed_gangs.Identity, asked: kueue.Workload, known: world.World
 ) -> list[tuple[kueue.PodSet, pods.Pod]]:
-    """Return the pods that an admission starts, each with its set; those that are not made yet are like the first.
+    """Return (pod set, pod) for each pod that admitting the Workload will start.
 
-    Empty unless each set has a pod, and all pods wait for Kueue and for devices of their own.
+    Missing pods are cloned from the first.
+
+    Return [] unless every pod set has a pod, all pods have Kueue's admission gate, and no pod shares its devices.
     """
     members = [pod for pod in known.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
     if any(well_known.KUEUE_ADMISSION_GATE not in pod.gates or roles.shares_devices(pod) for pod in members):
@@ -33,9 +35,9 @@ def coming(
 
 
 def with_common_volumes(template: pods.Pod, members: Sequence[pods.Pod], known: world.World) -> pods.Pod:
-    """Return the template of a pod set with only the volumes that each of its pods will have.
+    """Return a pod set's template with only the volumes that all of its pods will have.
 
-    While fewer than two pods exist, a claim counts as shared if it is for several nodes.
+    While fewer than two pods exist, a PersistentVolumeClaim counts as shared if its access modes allow several nodes.
     """
 
     def is_common(volume: pod_resources.ClaimedVolume) -> bool:

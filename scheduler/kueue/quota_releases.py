@@ -1,12 +1,17 @@
-"""Keeps the time between two Retries of a Workload, and frees its quota meanwhile where that is safe, pure.
+"""Times the delay between a Workload's Retries, and frees its quota during the delay where that is safe.
 
-Kueue is never told a delay. After one, Kueue 0.19 queues a Workload without the devices of its claims, and may admit it
-beyond the quota. It also keeps the quota during the delay, and then gives it to the same Workload again.
+It does no I/O.
 
-So the check writes the condition Evicted together with Retry. The controller of the job takes the quota at once, and
-Kueue gives none to a Workload in Retry. Muster ends such a Retry itself: Kueue sets checks back only in its own evictions.
+Muster never uses Kueue's own requeue delay. After one, Kueue 0.19 queues a Workload without counting the devices of its
+claims, and may admit it beyond the quota. Kueue also holds the quota during the delay, and then gives it to the same
+Workload again.
 
-A Workload that can't be held back in this way is asked about again at once. Its check then stays Pending for the delay.
+Instead, the check writes the Evicted condition together with Retry. The job's controller then frees the quota at once,
+and Kueue reserves none for a Workload in Retry. Muster must end this Retry itself, because Kueue only resets checks
+after its own evictions.
+
+Kueue immediately resubmits a Workload that cannot be held back in this way. Its check then stays Pending during the
+delay.
 """
 
 import math
@@ -21,31 +26,32 @@ from scheduler.objects import kueue
 RELEASED = "Muster has no room for the Workload, and its quota serves others meanwhile"
 ASKS_AGAIN = "Muster retries when the Workload has quota"
 BY_CHECK = "AdmissionCheck"
-"""Reason of an eviction for a Retry."""
+"""The reason of the Evicted condition when an admission check is in Retry."""
 
 USUAL_S = reservation_answer.Wait("").delay_s
-"""Length of a Retry that an earlier leader has begun."""
+"""The assumed delay of a Retry that a previous leader started."""
 
 Items = tuple[Mapping[str, Any], ...]
 
 
 @dataclass(slots=True)
 class _Record:
-    """What is remembered of a Workload.
+    """The retry state of one Workload.
 
     Attributes
     ----------
     has_preempted : bool
-        Whether Kueue has preempted for it since its last admission.
+        Whether Kueue has preempted other Workloads for this one since its last admission.
     preemptor : str
-        For whom it was preempted. It names that one for as long as it waits, also after that one has run.
+        The UID of the Workload that preempted this one. It stays set while this one waits, even after the preemptor has
+        run.
     until : float
-        When the delay of its last Retry is over; 0 before the first.
+        When the delay of the last Retry ends, or 0 before the first Retry.
     due : float
-        When it is to be queued again.
+        When to requeue the Workload.
     held_back : float or None
-        The time in Muster's check while a check of another controller was in Retry; None once that time has changed,
-        as it does with the write that queues the Workload again.
+        The transition time of Muster's check while another controller's check was in Retry. It becomes None when that
+        time changes, as it does with the requeuing write.
     """
 
     has_preempted: bool = False
@@ -56,14 +62,14 @@ class _Record:
 
 
 class QuotaReleases:
-    """Which Workloads give up their quota, and when they may have it again; `ours` are the names of Muster's checks."""
+    """Decides which Workloads give up their quota on Retry, and when to requeue them. `ours` names Muster's checks."""
 
     def __init__(self, ours: Container[str]) -> None:
         self._ours = ours
         self._records: dict[str, _Record] = {}
 
     def changed(self, workload: kueue.Workload) -> None:
-        """Take over a Workload as it is now."""
+        """Update a Workload's preemption history and requeue time from its current status."""
         record = self._record(workload.uid)
         if workload.preemptor not in ("", record.preemptor):
             self._record(workload.preemptor).has_preempted = True
@@ -72,31 +78,33 @@ class QuotaReleases:
         since_s = max((check.since_s for check in workload.checks if check.name in self._ours), default=None)
         record.held_back = since_s if self._is_held_back(workload) or record.held_back == since_s else None
         record.due = self._due(workload, record)
-        if record == _Record():  # most Workloads need none, and each tick reads all
+        if record == _Record():  # most Workloads need no record, and every tick scans all records
             del self._records[workload.uid]
 
     def next_retry(self, uid: str, now: float) -> float | None:
-        """Return when a Workload may get its next Retry, None for now.
+        """Return when a Workload's current Retry delay ends, or None if it may be set to Retry again now.
 
-        Kueue asks again at once after its own eviction. It does so too for a check that is only for some flavours, which
-        it removes together with the quota.
+        Kueue resubmits a Workload immediately after its own eviction. It also does so if the check applies only to some
+        flavors, because it removes such a check together with the quota.
         """
         record = self._records.get(uid)
         return record.until if record is not None and now < record.until else None
 
     def retry(self, workload: kueue.Workload, answer: reservation_answer.Wait, now: float) -> tuple[Items, Items]:
-        """Return the checks and conditions of a Retry.
+        """Start a Retry delay, and return the (check entries, conditions) to write.
 
-        A Workload for which Kueue has preempted keeps its quota: it would come back and preempt again after every delay.
-        So does one with checks of other controllers. These have to begin anew with the next quota, which only Kueue's own
-        eviction brings about.
+        An Evicted condition frees the quota.
+
+        A Workload that has preempted others keeps its quota, or it would preempt again after every delay. So does a
+        Workload with other controllers' checks: they must be reset for the next quota, which only Kueue's own eviction
+        does.
         """
         record = self._record(workload.uid)
-        record.until = math.floor(now) + answer.delay_s  # the check's time has whole seconds
+        record.until = math.floor(now) + answer.delay_s  # the check's timestamp has whole seconds
         own = [check for check in workload.checks if check.name in self._ours]
         keeps = record.has_preempted or workload.admitted or len(own) < len(workload.checks)
         said = reservation_answer.entry(answer, workload, now, keeps and any(check.retries for check in own))
-        # A delay that an earlier release has written is Kueue's field too, and stays where it is only left out.
+        # Kueue co-owns a delay that an earlier Muster version wrote, so omitting the field would not clear it.
         entries = (
             {"name": check.name, **said, **({"requeueAfterSeconds": 0} if check.delay_s else {})} for check in own
         )
@@ -104,7 +112,7 @@ class QuotaReleases:
         return tuple(entries), () if keeps else (evicted | {"lastTransitionTime": timestamp(now)},)
 
     def take_due(self, now: float, present: Mapping[str, kueue.Workload]) -> list[kueue.Workload]:
-        """Return the Workloads whose Retry is over, once for each change; forget those that are not `present`."""
+        """Return the Workloads whose Retry delay has ended, once per update, and forget Workloads that are not in `present`."""
         for uid in self._records.keys() - present.keys():
             del self._records[uid]
         due = [uid for uid, record in self._records.items() if record.due <= now]
@@ -126,7 +134,7 @@ class QuotaReleases:
         retried = record.until or any(check.retries for check in workload.checks if check.name in self._ours)
         if not retried or self._is_held_back(workload):
             return math.inf
-        # Kueue does not look again when only a check changes, so Requeued is written after the last Retry has ended.
+        # A check change alone does not trigger Kueue, so Requeued is written after the last Retry has ended.
         return 0.0 if record.held_back is not None or "Requeued" not in workload.true else math.inf
 
     def _is_held_back(self, workload: kueue.Workload) -> bool:
@@ -134,13 +142,14 @@ class QuotaReleases:
 
 
 def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[Items, Items]:
-    """Return the checks and conditions of the next write that ends a Retry: one of two where Muster has evicted.
+    """Return the (check entries, conditions) of the next write that ends a Retry and requeues the Workload.
 
-    Kueue looks again at a Workload that it has set aside when Evicted changes, but not when a check does. It misses a
-    change that comes while it looks. So the checks change first: what Kueue looks at during the second write is Pending.
+    If Muster evicted the Workload, this takes two writes. Kueue reconsiders an inadmissible Workload when Evicted
+    changes but not when a check does, and it misses changes made while it evaluates. So the first write sets the checks
+    to Pending, and the second changes Evicted.
 
-    Kueue 0.19 leaves Requeued False in a Workload with claims, and does not look at that again when quota gets free.
-    That holds after its own eviction too.
+    Requeued is set to True as well. Kueue 0.19 leaves it False on Workloads with claims, even after its own evictions,
+    and then ignores them when quota becomes free.
     """
     own = [check for check in workload.checks if check.name in ours]
     entries = tuple(
@@ -157,10 +166,10 @@ def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[I
 
 
 def _gives_up_requeued(workload: kueue.Workload) -> bool:
-    """Return whether the next write leaves Requeued out, so that Muster is its field manager no more.
+    """Return whether the next write must omit the Requeued condition, so that Muster stops being its field manager.
 
-    Kueue 0.19 removes a Requeued that is False when it gives quota to a Workload with claims. While Muster manages the
-    condition's type, that would be left alone, and the API server refuses Kueue's whole write.
+    Kueue 0.19 removes a False Requeued condition when it reserves quota for a Workload with claims. If Muster still
+    managed the condition's type, only that field would remain, and the API server would reject Kueue's write.
     """
     waits = workload.true.isdisjoint(("QuotaReserved", "Finished"))
     return workload.requeue_overruled and waits and workload.eviction.get("message") != RELEASED

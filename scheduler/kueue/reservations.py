@@ -1,4 +1,4 @@
-"""Kueue's questions to the loop: a Workload becomes a gang without pods, for which devices are kept."""
+"""Connects the admission check to the control loop, which reserves devices for a Workload as a gang without pods."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -15,27 +15,27 @@ from scheduler.objects import kueue
 from scheduler.workloads import identities, observed_gangs, operators, outlines
 
 NOT_YET_S = patience.BEHIND_S
-"""An object of the Workload that was not seen yet is waited for so long; then Kueue is to ask again after the same time.
+"""How long to wait for an object that a Workload needs to reach the cache, and also the Retry delay after that.
 
-Kueue takes the quota back when it asks again.
+The Retry makes Kueue take back the quota.
 """
 
 LOOK_S = 0.1
-"""Between two looks for such an object."""
+"""The polling interval while waiting for an object that a Workload needs."""
 
 OF_KUEUE = frozenset(kind.name for kind in world.KUEUE_KINDS)
 
 GROUNDS = frozenset(
     {"runtimeclasses", "limitranges", "templates", "classes", "volumeclaims", "volumes", "storageclasses"}
 )
-"""Kinds beside Kueue's own that say what the pods of a Workload will ask for."""
+"""The non-Kueue kinds that affect what a Workload's pods will request."""
 
 RENEW_S = 0.5
-"""Their changes are looked at together after so long. The loop has read new labels of nodes by then."""
+"""The debounce delay for changes to `GROUNDS` objects. It also gives the control loop time to load new node labels."""
 
 
 class Planner(Protocol):
-    """What the admission check needs of the control loop; `ControlLoop` describes the members."""
+    """The part of `ControlLoop` that the admission check uses. The members are documented there."""
 
     view: gang_views.GangView
     tracked: dict[str, tracked_gangs.TrackedGang]
@@ -52,12 +52,12 @@ class Planner(Protocol):
 
 @dataclass(slots=True, eq=False)
 class Reservations:
-    """The planner that the admission check asks.
+    """The admission check's planner. It converts Workloads to gangs and has the control loop reserve devices for them.
 
     Attributes
     ----------
     _asked : dict of UID to Gang
-        What was last asked of the loop for each Workload.
+        The gang that was last submitted to the control loop for each Workload.
     """
 
     known: world.World
@@ -68,9 +68,9 @@ class Reservations:
     _renewal: asyncio.TimerHandle | None = None
 
     def listen(self, check: check_controller.Controller) -> None:
-        """Pass Kueue's objects on, those that are there first.
+        """Feed all cached Kueue objects to the check controller, and then subscribe it to further changes.
 
-        Workloads to which an earlier leader has promised devices come before those that ask.
+        Workloads that a previous leader marked Ready go first, so that they get their devices back.
         """
         self._check = check
         for change in self.known.present(kueue.CHECKS, kueue.FLAVORS):
@@ -81,21 +81,24 @@ class Reservations:
         self.known.listeners.append(self._changed)
 
     def reserve(self, workload: kueue.Workload) -> None:
-        """Look for a place; the check is answered once.
+        """Start reserving devices for a Workload. The check controller gets exactly one answer.
 
-        Kueue deactivates a Workload for good if its check is Rejected. So that is the answer only to what contradicts
-        itself; all else may suit tomorrow's machines or classes.
+        Rejected deactivates a Workload permanently, so it is only used for self-contradictory specs. Anything else
+        might fit future nodes or DeviceClasses.
         """
         self._look(workload, asyncio.get_running_loop().time() + NOT_YET_S)
 
     def _look(self, workload: kueue.Workload, until: float) -> None:
-        """Ask the loop for a place, or look again later for an object that was not seen yet."""
+        """Convert a Workload to a gang and request its reservation, or answer the check directly if that is not possible.
+
+        If a required object is not cached yet, poll for it up to the event loop time `until`.
+        """
         assert self.loop is not None and self._check is not None
         self._looks.pop(workload.uid, None)
         self._asked.pop(workload.uid, None)
         runs = workload_gang.runs(workload, self.loop.view)
         self._check.workloads.pods_run(workload.uid, runs)
-        if runs and workload.admitted:  # its counts are those of the start, and pods may have succeeded since
+        if runs and workload.admitted:  # its pod counts are from the start, and pods may have succeeded since
             self._cancel_prebuilt(workload)
             self._check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
             self.loop.runs_for(workload_gang.key(workload, self.loop.view), workload.uid)
@@ -127,9 +130,9 @@ class Reservations:
         self.loop.reserve(gang, workload.uid)
 
     def _awaits_labels(self, gang: gangs.Gang, workload: kueue.Workload) -> bool:
-        """Have the node labels read that a gang asks for; return whether its spreads were counted without them.
+        """Start tracking the node labels that a gang uses, and return whether its topology spread must wait for them.
 
-        A Workload with a promise does not wait: others would take its devices meanwhile.
+        A Workload whose check is already Ready never waits, because other gangs would take its devices.
         """
         labels = tuple(node_admission.Requirement(rule.label, "Exists") for rule in gang.label_rules)
         for nodes in (node_admission.Admission(labels), *(role.request.nodes for role in gang.roles)):
@@ -138,7 +141,7 @@ class Reservations:
         return bool(counts) and self.known.fleet_changed and not workload_gang.is_promised(workload, self.known)
 
     def _cancel_prebuilt(self, workload: kueue.Workload) -> None:
-        """Give back what was kept for a prebuilt Workload before it had its job: no pod would get it."""
+        """Cancel a reservation that was made for a prebuilt Workload before it had a job, because no pod would use it."""
         assert self.loop is not None
         if (
             operators.registry().gangs[identities.PREBUILT].identity(workload.namespace, workload.name).key
@@ -147,7 +150,7 @@ class Reservations:
             self.loop.cancel(workload.uid)
 
     def _wait(self, workload: kueue.Workload, until: float, answer: reservation_answer.Wait) -> None:
-        """Look again in a moment, or give the answer when that has gone on for long enough."""
+        """Schedule another planning attempt shortly, or give `answer` to the check once the deadline `until` has passed."""
         assert self._check is not None
         running = asyncio.get_running_loop()
         if running.time() < until:
@@ -156,7 +159,7 @@ class Reservations:
             self._check.answer(workload.uid, answer)
 
     def cancel(self, uid: str) -> None:
-        """Give back what is kept for pods that have not come."""
+        """Stop planning a Workload, and free the devices reserved for its pods that do not exist yet."""
         assert self.loop is not None
         if uid in self._looks:
             self._looks.pop(uid).cancel()
@@ -175,7 +178,7 @@ class Reservations:
         self._check.renew(self._asks_otherwise)
 
     def _asks_otherwise(self, workload: kueue.Workload) -> bool:
-        """Return whether the pods of a Workload will not be those for which devices are kept."""
+        """Return whether a Workload now converts to a different gang than the one for which devices were reserved."""
         assert self.loop is not None
         if workload.uid not in self._asked:
             return False

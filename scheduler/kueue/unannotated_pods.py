@@ -1,4 +1,4 @@
-"""Pods that an operator has made from its templates as they were before Kueue wrote the gang into them."""
+"""Detects pods that an operator created before Kueue added the gang annotations to the job's templates."""
 
 from scheduler.cluster import world
 from scheduler.model import reasons
@@ -6,13 +6,14 @@ from scheduler.objects import kueue
 from scheduler.workloads import identities, observed_gangs, operators
 
 NAMED = 2
-"""Pods that are named."""
+"""The maximum number of pod names in a message."""
 
 
 def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.Workload) -> str:
-    """Say that the job of a Workload has only such pods, for which nothing can be kept; "" if it has none, or others too.
+    """Return a message if all device pods of a Workload's job lack the gang annotation, else "".
 
-    Before the admission it says what to wait for. One launcher may be such a pod in any job.
+    Such pods cannot use a reservation. Before admission, the message describes what to wait for. One unannotated
+    launcher is tolerated.
     """
     if identity.kind != identities.ANNOTATED or workload.owner.kind not in operators.registry().unwatched_jobs:
         return ""

@@ -1,4 +1,4 @@
-"""A Kueue Workload as a gang whose pods do not exist yet: what an admission check is asked about."""
+"""Converts a Kueue Workload to the gang that its future pods will form, for the admission check."""
 
 import functools
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,7 +27,7 @@ from scheduler.workloads import (
 from scheduler.workloads.groups import batch_pod_groups
 
 PLAIN = (well_known.KUEUE_POD_GROUP, "Pod")
-"""Kinds whose pods exist before their Workload."""
+"""The gang kinds whose pods exist before their Workload."""
 
 
 POD_SET = plain_pods.POD_SET
@@ -43,23 +43,23 @@ WISHES = (
 
 
 class NoGang(ValueError):
-    """The pods of a Workload are placed as they come, or not by Muster: there is nothing to reserve before."""
+    """The Workload needs no reservation: its pods are placed when they are created, or not by Muster."""
 
 
 class Outdated(ValueError):
-    """Kueue's assignment does not fit the Workload or the fleet any more; a new admission may."""
+    """The Workload cannot be placed as Kueue currently admits it, but a later admission may succeed."""
 
 
 def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled) -> observed_gangs.ObservedGang:
-    """Return the gang that the pods of a Workload will be.
+    """Return the gang that a Workload's pods will form.
 
     Raises
     ------
     NotYet
-        It is not seen in the other watch yet.
+        The unparsed Workload, or an object that it needs, is not cached yet.
     NoGang, Outdated
     ValueError
-        It can't be planned; the message names the pod set and the remedy.
+        The Workload can never be planned. The message names the pod set and the remedy.
     """
     raw = _raw(asked, view)
     if raw is None:
@@ -70,7 +70,7 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
         whole = _whole(asked, raw)
         if whole == asked:
             raise
-        _gang(whole, raw, view, compiled)  # what is wrong with all pods too is the job's own fault
+        _gang(whole, raw, view, compiled)  # raises if the job is also invalid at its full size
         admitted, wanted = (sum(podset.count for podset in each.podsets) for each in (asked, whole))
         raise Outdated(
             f"Kueue has admitted {admitted} of {wanted} pods, which is not a valid gang: {problem}"
@@ -85,16 +85,18 @@ def key(asked: kueue.Workload, view: gang_views.GangView) -> str:
 
 
 def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
-    """Return whether a pod of a Workload's job has got devices and is not asked to leave them."""
+    """Return whether a Workload's job has a bound, Muster-planned pod that is neither finished nor terminating."""
     name = key(asked, view)
     members = view.known.gangs.members(name) if name else ()
     return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
 
 
 def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
-    """Return a Workload as the API has it, a prebuilt one with the owner that it will get; None while that watch is behind.
+    """Return the unparsed Workload, or None while its watch lags behind.
 
-    Kueue may admit a prebuilt Workload long before it looks at the job again.
+    A prebuilt Workload gets its future owner added.
+
+    Kueue may admit a prebuilt Workload long before it reconciles the job and sets the owner.
     """
     raw: JsonObject | None = view.known.store["workloads.raw"].get((asked.namespace, asked.name))
     if raw is None or not kueue.is_unclaimed(raw["metadata"]):
@@ -106,7 +108,7 @@ def _raw(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
 
 
 def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | None:
-    """Return the reference to a JobSet or Job that names a prebuilt Workload."""
+    """Find the job that references a prebuilt Workload, and return an owner reference to it, or None."""
     for watch in (each.watches[0] for each in operators.registry().workloads.values() if each.is_job):
         for (namespace, name), item in view.known.store[watch.store].items():
             named = outlines.annotations(item).get(kueue.PREBUILT) or outlines.labels(item).get(kueue.PREBUILT)
@@ -123,7 +125,7 @@ def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | No
 
 
 def _whole(asked: kueue.Workload, raw: JsonObject) -> kueue.Workload:
-    """Return a Workload with all pods of the sets that Kueue has admitted in part."""
+    """Return the Workload with its partially admitted pod sets restored to their full counts, without their assignments."""
     counts = {podset["name"]: podset["count"] for podset in raw["spec"]["podSets"] if podset.get("minCount")}
     podsets = (
         replace(podset, count=counts[podset.name], assignment=None)
@@ -158,7 +160,7 @@ def _gang(
             f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed when they are "
             "created"
         )
-    # The owner of a copy that MultiKueue has made comes when it is admitted, to one of its clusters.
+    # A MultiKueue copy has no owner UID: its job is created only in the cluster that admits it.
     first, operator = None, operators.registry().workloads.get(identity.kind)
     if operator and asked.owner.uid:
         unfinished = operator.pod_sets(identity, asked.podsets, view.objects)
@@ -196,9 +198,9 @@ def _gang(
 def _of_pods(
     identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang | None:
-    """Return the gang of plain pods as the planner will read it, each pod with its own labels and volumes.
+    """Build the gang of a plain-pod Workload from the real pods, each with its own labels and volumes.
 
-    None where the pods don't tell, or where it is open which of them gets which of the places that Kueue has assigned.
+    Return None if the pods do not define a gang, or if its roles do not map one-to-one to Kueue's topology assignments.
     """
     coming = plain_pods.coming(identity, asked, view.known)
     if not coming:
@@ -206,7 +208,7 @@ def _of_pods(
     members = [replace(pod, nodes=_flavored(pod.nodes, podset, asked, view)) for podset, pod in coming]
     wanted = functools.partial(view.wanted, compiled=compiled)
     with view.known.unchanged():
-        by_name = {pod.name: wanted(pod) for pod in members}  # what they wait for is the check's answer
+        by_name = {pod.name: wanted(pod) for pod in members}  # errors propagate and become the check's answer
     [seen] = recognition.recognize(identity, members, view.objects, lambda pod: by_name[pod.name])
     sets = {pod.name: podset for podset, pod in coming}
     pairs = {(member.role, sets[member.pod.name].name) for member in seen.members}
@@ -225,14 +227,14 @@ def _of_pods(
 
 
 def is_promised(asked: kueue.Workload, known: world.World) -> bool:
-    """Return whether a Workload is Ready by a check of ours."""
+    """Return whether one of Muster's admission checks is Ready on a Workload."""
     checks = known.store[kueue.CHECKS]
     ours = {name for (_, name), check in checks.items() if check.controller == admission_check.CONTROLLER}
     return any(check.state == "Ready" and check.name in ours for check in asked.checks)
 
 
 def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
-    """Raise Outdated where the pods would wait for a closed queue, with their quota."""
+    """Raise `Outdated` if the pods would hold Kueue quota while they wait for a Volcano Queue to open."""
     if asked.admitted or runs(asked, view):
         return
     coming = [replace(podset.template, namespace=asked.namespace) for podset in asked.podsets]
@@ -242,8 +244,8 @@ def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
 
 
 def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:
-    """Raise Outdated where a claim that the pods name has no room for all of them: they would wait with quota and devices."""
-    if asked.admitted:  # its pods wait by themselves
+    """Raise `Outdated` if a shared claim cannot accept all the pods as consumers. They would hold quota and devices idle."""
+    if asked.admitted:  # after admission, the pods themselves wait
         return
 
     def coming(workload: kueue.Workload) -> dynamic_resources.Coming:
@@ -260,9 +262,9 @@ def _check_shared_claims(identity: observed_gangs.Identity, asked: kueue.Workloa
 
 
 def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> bool:
-    """Return whether the pods of a job belong together, and it is too late to tell them so.
+    """Return whether it is too late to add the gang annotation to a job that depends on the admission check for it.
 
-    The check was Ready before a prebuilt Workload had its job, or under a release that did not tell them.
+    The check became Ready before a prebuilt Workload had its job, or under a Muster version that did not annotate.
     """
     if asked.owner.kind not in operators.registry().unwatched_jobs or not (
         asked.admitted or is_promised(asked, view.known)
@@ -277,9 +279,9 @@ def _started_singly(asked: kueue.Workload, raw: JsonObject, view: gang_views.Gan
 def _of_other_gangs(
     identity: observed_gangs.Identity, asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView
 ) -> bool:
-    """Return whether the pods of a Workload are not of its gang: they would not get what is kept for it.
+    """Return whether a Workload's pods belong to a gang other than `identity`, and so could not use its reservation.
 
-    Kueue copies neither the labels and annotations nor the owners of plain pods into their Workload.
+    Kueue does not copy the labels, annotations or owners of plain pods into their Workload.
     """
     if (operator := operators.of(identity)).uniform:
         pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
@@ -294,7 +296,7 @@ def _of_other_gangs(
 def _of_gang(
     identity: observed_gangs.Identity, podsets: tuple[kueue.PodSet, ...], asked: kueue.Workload
 ) -> tuple[kueue.PodSet, ...]:
-    """Return the pod sets that will be of a gang: the pods of others would wait for the devices that are kept for them."""
+    """Return the pod sets whose pods will join this gang. Reserving for other sets would block their own pods."""
     written = {podset.name: identities.written_name(podset.template) for podset in podsets}
     named = identity.kind == identities.ANNOTATED and identity.owner in written.values()
     own = tuple(podset for podset in podsets if written[podset.name] == (identity.owner if named else ""))
@@ -305,16 +307,16 @@ def _of_gang(
 def _has_devices(
     podset: kueue.PodSet, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> bool:
-    """Return whether the pods of a set will be, and ask for devices; kube-scheduler places drivers and launchers."""
+    """Return whether a pod set is non-empty and requests devices that Muster places. kube-scheduler places other pods."""
     pod = replace(podset.template, namespace=asked.namespace)
     ungated = not ownership.is_given(pod, view.known) or pod.scheduler in ownership.OTHER_SCHEDULERS
     if ungated and pod.plugin_devices and not pod.claims:
-        return False  # it would not get the nodes that are reserved for it
+        return False  # without the gate, the pod could not be pinned to the reserved nodes
     return bool(podset.count) and roles.has_devices(view.wanted(pod, compiled))
 
 
 def _completed(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView) -> kueue.Workload:
-    """Return a Workload with its owner, and templates as its pods will be: what the API server adds needs room too."""
+    """Return the Workload with its owner resolved and admission defaults, which also need capacity, applied to its templates."""
     whole = kueue.read_workload(pod_defaults.applied(raw, view.known.pod_defaults(asked.namespace)))
     templates = {podset.name: podset.template for podset in whole.podsets}
     podsets = (replace(podset, template=templates.get(podset.name, podset.template)) for podset in asked.podsets)
@@ -322,9 +324,9 @@ def _completed(asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView
 
 
 def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
-    """Return a pod group's Workload without the pins of plans.
+    """Remove Muster's node pins from the templates of a pod group's Workload.
 
-    Kueue copies the templates from a pod of the group. One that was placed has a pin, which says nothing of the next pods.
+    Kueue copies each template from an existing pod. If that pod was already placed, its pin does not apply to new pods.
     """
     wished = {pod.pinned for pod in members if not pod.released}
 
@@ -337,7 +339,7 @@ def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
 
 
 def _with_preferences(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
-    """Return a pod group's Workload with what its pods ask of their gang: Kueue copies only their specs."""
+    """Copy the pods' topology and minimum annotations into a pod group's Workload templates. Kueue copies only pod specs."""
     living_last = sorted(members, key=lambda pod: not (pod.gone or pod.deleting))
     notes = {pod.annotations.get(POD_SET): pod.annotations for pod in living_last}
 
@@ -351,7 +353,7 @@ def _with_preferences(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
 def _with_common_volumes(
     asked: kueue.Workload, members: Sequence[pods.Pod], view: gang_views.GangView
 ) -> kueue.Workload:
-    """Return a pod group's Workload without the volumes of single pods: Kueue takes the spec of one for all of a set."""
+    """Remove per-pod volumes from a pod group's Workload templates. Kueue uses one pod's spec for the whole pod set."""
 
     def common(podset: kueue.PodSet) -> kueue.PodSet:
         own = [pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.gone]
@@ -368,12 +370,12 @@ def _bound(
     view: gang_views.GangView,
     compiled: fleet.Compiled,
 ) -> observed_gangs.ObservedGang:
-    """Return a workload whose gang is bound by what Kueue has assigned: flavours, and places of its own scheduling.
+    """Constrain a gang to the flavors and topology domains that Kueue assigned, and apply its priority and node rules.
 
     Raises
     ------
     Outdated
-        The assignment has places for another number of pods.
+        The assignment is for a different number of pods, or the node rules cannot be met.
     """
     assert workload.gang is not None
     named = {role.name: _pod_set(role.name, asked) for role in workload.gang.roles}
@@ -404,7 +406,7 @@ def _pod_set(role: str, asked: kueue.Workload) -> kueue.PodSet | None:
 def _wanted(
     template: pods.Pod, role: str, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> requests.PodRequest:
-    """Return what the pods of a role will ask for; a spread compares only the domains that their flavours leave."""
+    """Return the request of a role's future pods. Topology spread counts only the domains that their flavors allow."""
     if template.spreads_of_others:
         template = replace(template, nodes=_flavored(template.nodes, _pod_set(role, asked), asked, view))
     return view.wanted(template, compiled)
@@ -413,7 +415,7 @@ def _wanted(
 def _assigned(
     gang: gangs.Gang, sets: Mapping[str, kueue.PodSet | None], asked: kueue.Workload
 ) -> tuple[observed_gangs.AssignedDomain, ...]:
-    """Return the places that Kueue has assigned to a gang; `sets` has the pod set of each role."""
+    """Return the topology domains that Kueue assigned to a gang's roles. `sets` maps each role to its pod set."""
     places: list[observed_gangs.AssignedDomain] = []
     for podset in {each.name: each for each in sets.values() if each is not None}.values():
         if podset.assignment is None:
@@ -430,7 +432,7 @@ def _assigned(
 
 
 def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kueue.Workload) -> None:
-    """Raise Outdated where Kueue has left out the pods beyond the last whole slice: it keeps them gated."""
+    """Raise `Outdated` if Kueue's assignment omits the pods after the last full slice. Kueue would never ungate them."""
     places = assignment.count
     if places < podset.count and (podset.request.slice_size or podset.request.layers):
         raise Outdated(
@@ -440,7 +442,7 @@ def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kue
 
 
 def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> str:
-    """Return the id that the webhook will give the pods, "" where their owner does not exist yet."""
+    """Return the decision ID that the webhook will give the Workload's pods, or "" if their owner is not a job."""
     owned = operators.of(workload.identity).is_job
     name = identities.base(workload.identity).name
     return webhook_lookup.shared_id(asked.owner.uid, asked.namespace, name) if owned else ""
@@ -449,12 +451,12 @@ def _decision(workload: observed_gangs.ObservedGang, asked: kueue.Workload) -> s
 def _flavored(
     own: node_admission.Admission, podset: kueue.PodSet | None, workload: kueue.Workload, view: gang_views.GangView
 ) -> node_admission.Admission:
-    """Return a pod's nodes with the labels and tolerations that Kueue will write into the pods, for flavours and checks.
+    """Add to a pod's node constraints the selectors and tolerations that Kueue will inject for flavors and checks.
 
     Raises
     ------
     NotYet
-        A flavour is not seen yet.
+        A ResourceFlavor is not cached yet.
     """
     if podset is None:
         return own
@@ -470,10 +472,10 @@ def _flavored(
 def _of_owner(
     identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]] | None:
-    """Return the first stage with devices of the owner's gang, as its pods will be, and the template of each role.
+    """Predict a gang from the Workload's owner object. Return its first stage with devices, and each role's template.
 
-    None where Kueue admits other counts, or has spread leaders and their followers over several domains or flavours:
-    then room is kept for all pod sets as they are assigned, until the leaders come.
+    Return None if Kueue admitted different pod counts, or spread leaders and their followers over several domains or
+    flavors. Capacity is then reserved for all pod sets as assigned, until the leaders exist.
     """
     defaults = view.known.pod_defaults(asked.namespace)
 
@@ -508,9 +510,9 @@ def _of_owner(
 
 
 def _minimum(asked: kueue.Workload) -> int:
-    """Return the least pods to start with, 0 for all.
+    """Return the largest min-member annotation on the Workload's templates, or 0 if all pods are required.
 
-    Kueue's own minimum bounds how many pods it admits. Those that it has admitted all come, and are one gang.
+    Kueue's ``minCount`` is ignored. It only limits partial admission, and all admitted pods form one gang.
     """
     said = (
         annotations.read(podset.template.annotations, f"Workload {asked.key}", whole=False) for podset in asked.podsets
@@ -523,7 +525,7 @@ def _role(
 ) -> gangs.Role:
     where = f"Workload {asked.key}, pod set {podset.name}"
     said = annotations.read(podset.template.annotations, where, whole=False)
-    notes = podset.template.annotations  # without its feature gate for topology, Kueue makes no request of them
+    notes = podset.template.annotations  # Kueue ignores these unless its topology feature gate is on
     constraint = gangs.TopologyConstraint(
         said.required or podset.request.required or notes.get(well_known.KUEUE_REQUIRED, ""),
         said.preferred or podset.request.preferred or notes.get(well_known.KUEUE_PREFERRED, ""),
@@ -537,7 +539,7 @@ def _role(
     role = gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
     if (
         asked.owner.kind not in operators.registry().unwatched_jobs or count < 2
-    ):  # elsewhere a segment may run across pod sets
+    ):  # for other owners, a segment may span pod sets
         return role
     own = topology_requests.of_role(pod.annotations, {}, outlines.RoleOutline(podset.name, where, (), ()), count)
     return replace(role, segment=role.segment or own.segment, spread=own.spread)
