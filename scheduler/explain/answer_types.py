@@ -9,14 +9,14 @@ import msgspec
 
 
 class Value(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
-    """Part of an answer."""
+    """The base of all response types."""
 
 
 class Replica(Value, frozen=True):
-    """Who answers.
+    """The scheduler replica that produced the response.
 
-    `leads` is false for a replica that stands by: it sees the cluster, plans nothing, and does not know what the leader has
-    queued or reserved. `note` says so in words. `at` is the time of the answer, RFC 3339.
+    `leads` is false for a standby replica, which watches the cluster but does not know what the leader has queued or
+    reserved. `note` explains that in a sentence. `at` is the time of the response (RFC 3339).
     """
 
     identity: str
@@ -72,7 +72,7 @@ class Device(Value, frozen=True):
 
 
 class Member(Value, frozen=True):
-    """A pod of a gang by rank; `node` "" and no devices before it is planned."""
+    """A pod of a gang, with its rank. `node` and `devices` are empty until the pod is planned."""
 
     rank: int
     role: str
@@ -82,7 +82,7 @@ class Member(Value, frozen=True):
 
 
 class Role(Value, frozen=True):
-    """Equal pods of a gang and what each asks for, in words."""
+    """A group of identical pods in a gang, with a description of what each pod requests."""
 
     name: str
     count: int
@@ -90,9 +90,9 @@ class Role(Value, frozen=True):
 
 
 class ExpectedStart(Value, frozen=True):
-    """When a gang that waits is expected to start: the median, and an interval for four starts of five.
+    """The forecast start time of a waiting gang: the median and an 80 % interval.
 
-    `latest` is "" where nothing tells. `text` is the whole in words, as seen from the time of the answer.
+    `latest` is "" if it is unknown. `text` is the forecast as a sentence, relative to the time of the response.
     """
 
     earliest: str
@@ -102,14 +102,14 @@ class ExpectedStart(Value, frozen=True):
 
 
 class GangLine(Value, frozen=True):
-    """A gang in a list.
+    """The summary of a gang in a list.
 
-    `name` is that of its GangPlacement, `owner` that of the object with its Events. `since` is when it came to its
-    state, as far as this replica knows; "" where it does not. `starts` is null unless the gang waits, for the first seconds, and
-    where nothing tells. `pool` is the inference pool of which it is a replica, with its kind; "" for none. With
-    `linksAssumed` the bandwidth rests on the links of a machine model; it is 0 where the links are unknown. `policy` is the
-    scoring policy that chose its place, or that would choose it now. Of the `wanted` pods, `pods` exist, and `placed`
-    have a node and are not terminating.
+    `name` is the name of its GangPlacement, and `owner` names the object that has its Events. `since` is when the gang
+    entered its state, or "" if this replica does not know. `starts` is null unless the gang is waiting and has a
+    forecast, which takes a few seconds. `pool` is the kind and name of the inference pool of which the gang is a
+    replica, or "". With `linksAssumed`, the bandwidth is derived from a machine model; it is 0 if the links are
+    unknown. `policy` is the scoring policy that chose the placement, or would choose it now. Of the `wanted` pods,
+    `pods` exist, and `placed` have a node and are not terminating.
     """
 
     namespace: str
@@ -144,7 +144,7 @@ class Gangs(Value, frozen=True):
 
 
 class Told(Value, frozen=True):
-    """Something that happened to a gang: what was decided, in words, and which event asked for it or made room."""
+    """An entry in the history of a gang: the decision, and the event that triggered it."""
 
     at: str
     what: str
@@ -153,7 +153,7 @@ class Told(Value, frozen=True):
 
 
 class KeptNode(Value, frozen=True):
-    """A node that is kept for a gang; `used_by` has the gangs that run there, `free_at` is when they should have ended."""
+    """A node that is reserved for a gang. `used_by` lists the gangs on it, and `free_at` is their expected end."""
 
     node: str
     free_at: str
@@ -161,12 +161,12 @@ class KeptNode(Value, frozen=True):
 
 
 class Gang(Value, frozen=True):
-    """One gang in full.
+    """The full description of one gang.
 
-    `compared` has the chosen domain first, then the runners-up; `passed_over` the domains that lack something, the nearest
-    first. `refusal` is null unless the gang waits for room or can't run. `kept` has the nodes that are kept for a gang which
-    is due. `history` is what this process decided, oldest first. A gang that has ended has the state "Ended" and its
-    history, as long as this process remembers it.
+    `compared` lists the chosen domain and then the runners-up. `passed_over` lists the domains where the gang does not
+    fit, the closest fit first. `refusal` is null unless the gang waits for capacity or cannot run. `kept` lists the
+    nodes that are reserved for a gang past its starvation deadline. `history` has the decisions of this process, oldest
+    first. A gang that has ended has the state "Ended" and its history, as long as this process remembers it.
     """
 
     by: Replica
@@ -214,11 +214,12 @@ class Pod(Value, frozen=True):
 
 
 class Domain(Value, frozen=True):
-    """A domain of the fleet, in depth-first order; `parent` is the name of the domain around it, "" for the fleet.
+    """A topology domain, listed in depth-first order. `parent` names the enclosing domain, and is "" for the root.
 
-    `free` counts the GPUs that are wholly free on nodes that take pods, `used` those that gangs or others hold any part of,
-    `failed` those that a taint keeps off, `heldByPlugin` and `heldByDriver` the healthy ones that a device plugin or another
-    DRA driver gives out too, so that Muster does not. GPUs of closed nodes are neither free nor failed.
+    `free` counts the entirely free GPUs on schedulable nodes, `used` the GPUs of which any part is allocated, and
+    `failed` the tainted ones. `heldByPlugin` and `heldByDriver` count healthy GPUs that Muster does not allocate
+    because a device plugin or another DRA driver also offers them. GPUs of unschedulable nodes are neither free nor
+    failed.
     """
 
     name: str
@@ -252,7 +253,7 @@ class Topology(Value, frozen=True):
 
 
 class NodeUse(Value, frozen=True):
-    """What a node has and who holds it; `closed` says why nothing new can start there, "" where it can."""
+    """The capacity and usage of a node. `closed` is the reason why the node is unschedulable, or ""."""
 
     node: str
     domain: str
@@ -354,7 +355,7 @@ class Calendar(Value, frozen=True):
 
 
 class Victim(Value, frozen=True):
-    """A gang that would have to go, and what it holds."""
+    """A gang that would have to be preempted, and its GPUs."""
 
     gang: str
     tenant: str
@@ -363,10 +364,10 @@ class Victim(Value, frozen=True):
 
 
 class Clearing(Value, frozen=True):
-    """What would need to go so that a gang fits.
+    """The gangs that would have to be preempted so that another gang fits.
 
-    `allowed` says whether the leader would do that by itself: priorities, quotas and the queue count as for any gang. `loses` is
-    the work since their last checkpoints, or starts, in words.
+    `allowed` is true if the leader would preempt them by itself, given priorities, quotas and the queue. `loses`
+    describes the work that they have done since their last checkpoint or their start.
     """
 
     allowed: bool
@@ -456,12 +457,13 @@ Starts = Literal["now", "later", "never"]
 
 
 class GangCapacity(Value, frozen=True):
-    """How many copies of a gang could start now, up to as many as were asked for, and what becomes of the next one.
+    """How many copies of a gang could start now, up to the requested number, and when the next copy could.
 
-    `starts` says when as many as were asked for can start. `after` has the gangs that run now where the next one is expected
-    to start, `expected_at` is when; "" where nothing tells. `refusal` is null where all start now. `evicts` has the gangs that
-    Muster would evict or move for those that start now, `without` those without which the next one would start too. `atOnce`
-    is how many the fleet and the quota could hold at a time if nothing else ran: fewer than were asked for is never.
+    `starts` says when all requested copies can start. `after` lists the gangs that now run where the next copy is
+    expected to start, and `expected_at` is that time, or "" if it is unknown. `refusal` is null if all copies start
+    now. `evicts` lists the gangs that Muster would evict or move for the copies that start now, and `without` the gangs
+    whose removal would let the next copy start too. `atOnce` is how many copies the empty cluster and the quota could
+    hold. If that is fewer than requested, `starts` is "never".
     """
 
     namespace: str
@@ -480,9 +482,9 @@ class GangCapacity(Value, frozen=True):
 
 
 class Capacity(Value, frozen=True):
-    """Room for `wanted` copies of each gang of a manifest, each counted as if the others were not there.
+    """The capacity for `wanted` copies of each gang in a manifest, with each gang counted independently.
 
-    `starts` says when so many copies of all gangs can start.
+    `starts` says when that many copies of all gangs can start.
     """
 
     by: Replica

@@ -10,7 +10,7 @@ from scheduler.explain.answer_types import Value
 
 
 class MapDomain(Value, frozen=True):
-    """A domain that has nodes of its own; `nodes` counts them, and they follow those of the domain before."""
+    """A domain that directly contains nodes. Its `nodes` entries in the map follow those of the previous domain."""
 
     name: str
     level: str
@@ -25,7 +25,7 @@ class MapMachine(Value, frozen=True):
 
 
 class MapGang(Value, frozen=True):
-    """A gang that holds devices, by the number that rows have for it."""
+    """A gang that holds devices, with the number by which the node rows refer to it."""
 
     number: int
     gang: str
@@ -193,9 +193,9 @@ class Node(Value, frozen=True):
 
 
 class Room(Value, frozen=True):
-    """What would let a waiting gang start now: the cheapest set of gangs that would have to go; null where none helps.
+    """The cheapest set of gangs whose preemption would let a waiting gang start now, or null if there is none.
 
-    `text` says the same in words.
+    `text` is the same result as a sentence.
     """
 
     by: answer_types.Replica
