@@ -564,7 +564,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except errors.ApiError as error:
         return _fail(f"API server: {error}", FAILED)
     except exit_errors.UNANSWERED as error:
-        return _fail(error or type(error).__name__, FAILED)
+        return _fail(str(error) or type(error).__name__, FAILED)
     return code if isinstance(code, int) else 0
 
 

@@ -375,7 +375,7 @@ def _held(counts: Sequence[Answer]) -> dict[str, str]:
 def _node(node: Answer) -> list[object]:
     cpu = f"{(node['cpuMilli'] - node['cpuFreeMilli']) / 1000:g}/{node['cpuMilli'] / 1000:g}"
     memory = f"{(node['memoryMib'] - node['memoryFreeMib']) >> 10}/{node['memoryMib'] >> 10}Gi"
-    notes = ", ".join(node["gangs"]) + (f" closed: {node['closed']}" if node["closed"] else "")
+    notes = ", ".join(node["gangs"]) + (f" unschedulable: {node['closed']}" if node["closed"] else "")
     notes += "".join(f" ({node[name]} {words})" for name, words in HELD.items() if node.get(name))
     counts = [node[name] for name in ("gpus", "free", "whole", "shared", "partitioned", "failed")]
     return [node["node"], node["domain"], *counts, cpu, memory, notes.strip()]
