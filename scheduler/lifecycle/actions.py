@@ -1,7 +1,7 @@
-"""What a step asks of the control loop.
+"""The actions that life cycle steps yield for the control loop to carry out.
 
-A step is a generator. The loop carries out each action before it resumes the step, so the order of actions is behaviour,
-and after a `Decide` the step can read what the machine has decided. Call one step from another with ``yield from``.
+A step is a generator. The loop carries out each action before it resumes the step, so the order of actions matters, and
+after a `Decide` the step can read the decision machine's new state. Call one step from another with ``yield from``.
 """
 
 import enum
@@ -19,7 +19,7 @@ from scheduler.workloads import observed_gangs, plans
 
 @dataclass(slots=True)
 class Decide:
-    """Send the machine an event, and apply its effects. The words for a `cause` become the event's `detail`."""
+    """Send an event to the decision machine and apply its effects. The message for `cause` becomes the event's `detail`."""
 
     event: events.Event
     cause: Cause | None = None
@@ -27,7 +27,10 @@ class Decide:
 
 @dataclass(slots=True)
 class WakeAt:
-    """Reconcile a gang at a time, unless it is scheduled earlier; infinite for never. An identity need not be tracked."""
+    """Reconcile a gang at time `at` (infinity for never), unless an earlier reconciliation is scheduled.
+
+    An `Identity` may refer to a gang that is not tracked.
+    """
 
     gang: TrackedGang | observed_gangs.Identity
     at: float
@@ -35,7 +38,7 @@ class WakeAt:
 
 @dataclass(slots=True)
 class Postpone:
-    """Reconcile a gang at a time, in place of any earlier `WakeAt`; failed writes are not retried before."""
+    """Reconcile a gang at `until`, replacing any earlier `WakeAt`. Failed writes are not retried before then."""
 
     gang: TrackedGang
     until: float
@@ -43,9 +46,10 @@ class Postpone:
 
 @dataclass(slots=True)
 class Requeue:
-    """Reconcile a gang in the next turn, with all its stages.
+    """Reconcile a gang and all its stages in the next iteration of the control loop.
 
-    With `when_bound`, one that only waits for kube-scheduler is reconciled when its pods are bound, or after a moment.
+    With `when_bound`, a gang that only waits for kube-scheduler is reconciled once its pods are bound, or after a short
+    delay.
     """
 
     gang: TrackedGang
@@ -53,7 +57,7 @@ class Requeue:
 
 
 class Task(enum.Enum):
-    """Work for a gang that needs no further arguments."""
+    """An operation whose only argument is the gang. Each value describes the operation."""
 
     START_TRACKING = "begin its timeline"
     STOP_TRACKING = "end its timeline"
@@ -71,7 +75,7 @@ class Task(enum.Enum):
 
 @dataclass(slots=True)
 class Do:
-    """Carry out a task."""
+    """Carry out a `Task` for a gang."""
 
     task: Task
     gang: TrackedGang
@@ -79,7 +83,7 @@ class Do:
 
 @dataclass(slots=True)
 class Write:
-    """Write a plan, once no other claim has its devices."""
+    """Write a plan to the API server once no other claim holds its devices."""
 
     gang: TrackedGang
     plan: plans.Plan
@@ -88,7 +92,7 @@ class Write:
 
 @dataclass(slots=True)
 class IndexPlan:
-    """Count the pods and claims of a plan as a gang's."""
+    """Record in the cache that the pods and claims of a plan belong to the gang `key`."""
 
     key: str
     plan: plans.Plan
@@ -96,7 +100,10 @@ class IndexPlan:
 
 @dataclass(slots=True)
 class UnindexPlan:
-    """Count them as foreign again, but for the pods that are `staying` in the next plan, by UID."""
+    """Undo `IndexPlan`, so that the plan's pods and claims count as usage outside Muster's plans again.
+
+    `staying` holds the UIDs of pods that remain indexed because they are in the next plan too.
+    """
 
     plan: plans.Plan
     staying: frozenset[str] = frozenset()
@@ -104,12 +111,12 @@ class UnindexPlan:
 
 @dataclass(slots=True)
 class CountForeignUsage:
-    """Send the machine what pods and claims outside plans hold, without waiting for the next turn."""
+    """Update the decision machine at once with the resource usage of pods and claims outside Muster's plans."""
 
 
 @dataclass(slots=True)
 class EvictGang:
-    """Delete all pods of a gang, as the machine has decided."""
+    """Delete all pods of a gang that the decision machine has evicted."""
 
     gang: TrackedGang
     effect: effects.Evict
@@ -117,7 +124,7 @@ class EvictGang:
 
 @dataclass(slots=True)
 class EvictPods:
-    """Delete some pods of a gang, as the machine has decided; `surplus` if they only were above its minimum."""
+    """Delete the given evicted pods of a gang. `surplus` means that they were chosen for being above the gang's minimum."""
 
     gang: TrackedGang
     pods: Sequence[Pod]
@@ -128,14 +135,14 @@ class EvictPods:
 
 @dataclass(slots=True)
 class ReplaceMissed:
-    """Delete pods that missed the webhook, as the machine has decided. Their gang need not be tracked."""
+    """Delete pods that missed the admission webhook, so that they are recreated. Their gang need not be tracked."""
 
     pods: Sequence[Pod]
 
 
 @dataclass(slots=True)
 class GiveUp:
-    """Ask the machine to evict pods that kube-scheduler does not bind: `only` some, or the whole gang."""
+    """Request an eviction because kube-scheduler does not bind pods: of the pods in `only`, or else of the whole gang."""
 
     cause: Report
     only: Sequence[Pod] | None = None
@@ -143,7 +150,7 @@ class GiveUp:
 
 @dataclass(slots=True)
 class Ungate:
-    """Remove the scheduling gate of a pod that needs no plan, and steer it away from some nodes."""
+    """Remove the scheduling gate of a pod that needs no plan, and steer the pod away from the `avoided` nodes."""
 
     pod: Pod
     avoided: tuple[str, ...] = ()
@@ -158,14 +165,14 @@ class Unplan:
 
 @dataclass(slots=True)
 class AnnotateTerms:
-    """Record on an ungated pod what its PodGroup says now."""
+    """Annotate an ungated pod with the current settings of its PodGroup."""
 
     pod: Pod
     terms: str
 
 
 class Condition(enum.Enum):
-    """What the condition PodScheduled of a pod is to say."""
+    """The variants of the PodScheduled condition that Muster writes on pods."""
 
     GATED = "what the API server wrote"
     HELD = "why a hold keeps its gate, with an Event"
@@ -176,7 +183,7 @@ class Condition(enum.Enum):
 
 @dataclass(slots=True)
 class SetCondition:
-    """Write the condition PodScheduled of some pods, with a quoted `detail` or the words for a `cause`."""
+    """Set the PodScheduled condition of pods. The message comes from `detail` or `cause`."""
 
     pods: Sequence[Pod]
     condition: Condition
@@ -212,6 +219,6 @@ Step = Generator[Action, None, Result]
 def request_eviction(
     gang: TrackedGang, reason: effects.Eviction, detail: str = "", only: Sequence[Pod] | None = None
 ) -> Decide:
-    """Return the event that a gang can't go on, or `only` some of its pods."""
+    """Return the action that requests the eviction of a whole gang, or of the pods in `only`."""
     uids = None if only is None else tuple(pod.uid for pod in only)
     return Decide(events.EvictionRequested(gang.key, reason, detail, uids))

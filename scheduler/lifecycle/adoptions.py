@@ -1,4 +1,4 @@
-"""Takes over gangs that have their devices already: after a change of leader, or from kube-scheduler."""
+"""Adopts gangs whose devices were already allocated, by a previous leader or by kube-scheduler."""
 
 from collections.abc import Iterator
 
@@ -18,10 +18,10 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 
 def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
-    """Take over a gang whose claims are allocated, or what runs of one; return whether it was one.
+    """Adopt a gang whose claims are already allocated, or its running part. Return False if there is nothing to adopt.
 
-    Pods that have no devices yet are asked for in the next turn. A gang with a pod on devices that are not published now
-    is left alone until they are.
+    Devices for the remaining pods are requested in the next iteration. If a pod uses devices that are currently
+    unpublished, adoption is deferred until they return, and the result is True.
     """
     running, view, compiled = gang.workload, ctx.view, ctx.compiled
     _note_nodeless(ctx, gang)
@@ -48,11 +48,11 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
 def _take_over(
     ctx: Context, gang: TrackedGang, running: ObservedGang, grants: tuple[snapshots.Grant, ...], now: float
 ) -> Step[None]:
-    """Give a gang the plan that the claims of its `running` part amount to."""
+    """Rebuild a plan from the claims of the gang's `running` part, and register the grants with the decision machine."""
     assert running.gang is not None
     workload, crowded = gang.workload, _is_crowded(ctx, running)
     if crowded and gang.plan is None and not any(map(_is_ours, running.members)):
-        return  # its claims go on counting as foreign, with what Muster's pods leave
+        return  # Its claims still count as foreign usage, limited to the capacity that Muster's pods do not hold.
     if now < ctx.conflicts.get(gang.key, now):
         yield WakeAt(gang, ctx.conflicts[gang.key])
         return
@@ -74,18 +74,21 @@ def _take_over(
         yield Report(gang, Topic.ADOPTED)
     _note_conflict(ctx, gang.key, holding is None, now)
     if gated or running is not workload:
-        yield Postpone(gang, now)  # to ungate the rest, or to place it
+        yield Postpone(gang, now)  # to ungate or place the remaining pods
     elif any(not pod.node for pod in gang.pods):
-        yield WakeAt(gang, now)  # from then on it is watched whether they are bound
+        yield WakeAt(gang, now)  # to start watching whether the pods get bound
 
 
 def is_in_conflict(ctx: Context, key: str, now: float) -> bool:
-    """Return whether others held the devices of a gang at its last try; its status says so."""
+    """Return whether a gang's adoption is backing off because others held its devices. Its status already reports that."""
     return key in ctx.conflicts and now <= ctx.conflicts[key]
 
 
 def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
-    """Pause from the second refusal in a row on: after the first, a mirror may only have been behind."""
+    """Record the result of an adoption attempt, and back off from the second consecutive refusal on.
+
+    The first refusal may only mean that the mirror was stale.
+    """
     ctx.conflicts = {other: at for other, at in ctx.conflicts.items() if now < at + patience.BEHIND_S}
     again = ctx.conflicts.pop(key, None) is not None
     if refused:
@@ -93,7 +96,11 @@ def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
 
 
 def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Adopt a gang anew if a pod that it had lost with a node is back, or has a plugin's devices outside the plan."""
+    """Adopt a gang again if one of its pods runs outside its plan.
+
+    This happens when a lost node returns, or when kube-scheduler binds a pod with device plugin resources to an
+    unplanned node.
+    """
     _note_nodeless(ctx, gang)
     workload, view, compiled = gang.workload, ctx.view, ctx.compiled
     if gang.plan is None or not gang.settled or workload.evicted or not (outside := gang.nodeless | _strayed(gang)):
@@ -108,16 +115,20 @@ def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _strayed(gang: TrackedGang) -> set[str]:
-    """Return the pods, by UID, that kube-scheduler has bound where no plan has them: no claim leads a pod without a pin."""
+    """Return the UIDs of pods with device plugin resources that are bound to a node other than the planned one.
+
+    Such a pod has no claim that ties it to a node, so without a node pin kube-scheduler may bind it anywhere.
+    """
     bound = [pod for pod in gang.pods if pod.node and pod.plugin_devices and not (pod.gone or pod.deleting)]
     planned = {pod.uid: pod.node for pod in gang.planned_pods} if bound else {}
     return {pod.uid for pod in bound if planned.get(pod.uid) != pod.node and not pod.disrupted}
 
 
 def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Take a gang without a plan out of the queue if a pod of it runs on devices, so that it is adopted.
+    """Dequeue a gang that has no plan but already has a pod running on devices, so that the gang can be adopted.
 
-    kube-scheduler binds a pod that has missed the gate as soon as its claim is written, also if the plan fails then.
+    kube-scheduler binds a pod that missed the gate as soon as its claim is allocated, even if the rest of the plan then
+    fails.
     """
     workload, bound = gang.workload, (member.pod for member in gang.workload.members if member.pod.node)
     if gang.plan is not None or gang.reserver or gang.has_old_pods or workload.evicted:
@@ -131,9 +142,9 @@ def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
 
 
 def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
-    """Remember the pods whose nodes have left, until they are in the plan again or leave too.
+    """Track in `gang.nodeless` the pods whose nodes were removed, until the pods are planned again or deleted.
 
-    Other pods outside the plan may have devices as well, but those may be promised to another gang.
+    Other pods outside the plan may have devices too, but those devices may already be assigned to another gang.
     """
     bound = [pod for pod in gang.pods if pod.node and not (pod.gone or pod.deleting)]
     lost = {pod.uid for pod in bound if held_devices.unplugged(ctx.known, pod, ctx.compiled)}
@@ -142,9 +153,9 @@ def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
 
 
 def _stays_foreign(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether kube-scheduler has given a pod unequal shares.
+    """Return whether a pod must not be adopted because kube-scheduler allocated it unequal shares of several GPUs.
 
-    As a gang it would hold the largest of each GPU, but kube-scheduler gives the difference to other pods.
+    A plan would hold the largest share on every GPU, while kube-scheduler allocates the difference to other pods.
     """
     if not workload.members or workload.members[0].pod.released or not ctx.view.left_alone(workload):
         return False
@@ -155,10 +166,10 @@ def _stays_foreign(ctx: Context, workload: ObservedGang) -> bool:
 
 
 def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
-    """Return whether a gang shares a device that has room for all its claims, but not for all that plans would hold.
+    """Return whether the gang uses a shared device whose claims fit, but which plans would count as overcommitted.
 
-    A plan holds a whole partition, and one part of all capacities of all GPUs of a pod. kube-scheduler gives out what
-    the claims do not consume.
+    Plans round up: they hold a whole partition, and the same fraction of every capacity on all GPUs of a pod.
+    kube-scheduler allocates whatever the claims do not actually consume.
     """
     known = ctx.known
     own = (claim for member in running.members for claim in held_devices.claims_of(ctx.known, member.pod).values())
@@ -177,7 +188,7 @@ def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
 
 
 def _held_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[frozenset[str], int]:
-    """Return the UIDs of a claim and the others of its pod, and what a plan holds of each of their devices in a pool."""
+    """Return the UIDs of all claims of this claim's pod, and the milli-GPUs that a plan would hold per device in `pool`."""
     known = ctx.known
     pod = next(filter(None, map(known.pod, sorted(known.gangs.users(claim)))), None)
     together = {each.uid: each for each in (claim, *(held_devices.claims_of(ctx.known, pod).values() if pod else ()))}
@@ -187,7 +198,7 @@ def _held_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[frozenset
 
 
 def _has_left(ctx: Context, running: ObservedGang) -> bool:
-    """Return whether all pods count as ending already: others may have been given their devices."""
+    """Return whether all pods are already accounted as terminating, so that their devices may have been reassigned."""
     if not all(member.pod.deleting for member in running.members):
         return False
     ending = {uid for holder in ctx.foreign.ending for uid in ctx.foreign.users_of(holder)}
@@ -195,7 +206,10 @@ def _has_left(ctx: Context, running: ObservedGang) -> bool:
 
 
 def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
-    """Have a gang count for its tenant's quota, and its end for kept nodes, until a node publishes its devices again."""
+    """Keep accounting for a running gang while one of its nodes publishes no devices.
+
+    The gang still counts against its tenant's quota, and reservations still use its expected end time.
+    """
     running = running_parts.allocated(ctx.view, gang.workload, ctx.compiled)
     if running is not None and running.gang is not None:
         machine, pods = ctx.machine, [member.pod for member in running.members]
@@ -208,7 +222,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str) -> Step[None]:
 
 
 def _vacated(ctx: Context, namespace: str, planned: plans.PlannedPod) -> Iterator[str]:
-    """Yield the names under which a pod and its claims were counted as foreign: what they hold is the gang's now."""
+    """Stop counting an adopted pod and its claims as foreign usage, and yield the holder names that they had."""
     own = plan_members.pods_of(ctx.known, namespace, [planned])
     gone = [event for pod in own for event in ctx.foreign.pod(pod, ours=True)]
     for claim in plan_members.claims_of(ctx.known, namespace, [planned]):
@@ -217,23 +231,23 @@ def _vacated(ctx: Context, namespace: str, planned: plans.PlannedPod) -> Iterato
 
 
 def _is_ours(member: observed_gangs.Member) -> bool:
-    """Return whether it is Muster that has given a pod its devices."""
+    """Return whether Muster allocated the pod's devices, that is, the pod has or had Muster's gate."""
     return member.pod.released or names.GATE in member.pod.gates
 
 
 def _kept_pods(running: ObservedGang) -> int:
-    """Return how many pods a gang has without the last ones above its minimum that are being deleted.
+    """Return how many members to adopt, leaving out trailing terminating pods above the gang's minimum.
 
-    The leader before may have given their devices to another gang, for which this one would have to leave once more.
+    The previous leader may have reassigned their devices, and adopting them would get this gang preempted again.
     """
     staying = [turn for turn, member in enumerate(running.members, 1) if not member.pod.deleting]
     if not staying or running.gang is None:
         return len(running.members)
-    # A gang that lacks pods does not show its minimum, but only pods above that are evicted alone to make room.
+    # The minimum of a gang with missing pods is unknown, but only pods above the minimum are preempted individually.
     spare = all(member.pod.disrupted in overdue_pods.FOR_ROOM for member in running.members[staying[-1] :])
     return staying[-1] if spare or staying[-1] >= running.gang.minimum else len(running.members)
 
 
 def _ran_s(ctx: Context, workload: ObservedGang) -> float:
-    """Return for how long the kubelets have run a gang's pods, the first of them."""
+    """Return the seconds since the gang's earliest pod started, or 0 if none has."""
     return max([0.0, *(-ctx.seconds_until(each.pod.started) for each in workload.members if each.pod.started)])

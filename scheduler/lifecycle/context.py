@@ -1,4 +1,4 @@
-"""What the steps of the life cycle work with: views of the cluster, the machine and the writes, and their own memory."""
+"""The state that life cycle steps share: the cache, the decision machine, pending writes and their own bookkeeping."""
 
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Set
@@ -17,7 +17,7 @@ from scheduler.objects import pods
 from scheduler.workloads import holds, identities, observed_gangs, outlines, plans, well_known
 
 GroupOrder = tuple[int, str, str]
-"""Orders PodGroups: higher priority first, then the older."""
+"""The sort key of a PodGroup: higher priority first, then older first."""
 
 
 class Writes(Protocol):
@@ -25,15 +25,15 @@ class Writes(Protocol):
 
     @property
     def unbegun(self) -> Mapping[object, plans.Plan | None]:
-        """Return the tasks that still wait for their devices, each with the plan that is in force meanwhile."""
+        """Map each write task that still waits for free devices to the plan that applies in the meantime."""
 
     @property
     def late(self) -> Set[str]:
-        """Return the gangs whose devices other pods hold for longer than usual."""
+        """Return the keys of gangs whose write has waited unusually long for other pods to free their devices."""
 
     @property
     def late_since(self) -> dict[str, float]:
-        """Return when a step first saw each of them late; an entry goes when its write stops waiting."""
+        """Map each gang in `late` to when a step first noticed the delay. The entry is removed when the wait ends."""
 
     @property
     def abandoned(self) -> Set[str]:
@@ -41,37 +41,40 @@ class Writes(Protocol):
 
     @property
     def staying(self) -> set[str]:
-        """Return the gangs whose eviction was revoked; the step that adopts one again removes it."""
+        """Return the keys of gangs whose eviction was cancelled. The step that adopts such a gang again removes its key."""
 
 
 @dataclass(eq=False)
 class Context:
-    """The first argument of every step. It offers no way to feed the machine or to write to the API.
+    """The first argument of every step.
+
+    Steps yield actions to send events or write to the API, and never do so directly.
 
     Attributes
     ----------
     compiled : Compiled
-        The cluster's nodes as the machine knows them.
+        The cluster's nodes in the decision machine's representation.
     wall_clock : callable
-        Seconds since 1970, only to compare with timestamps of the API.
+        Returns Unix time. Only for comparisons with API timestamps.
     declined : dict of gang key to (str, TrackedGang)
-        Gangs without pods for which Kueue was asked to wait, with the UID of the Workload.
+        Gangs without pods whose Kueue admission check was declined, with the UID of the Workload.
     told_of_workloads : dict of (namespace, name) to set of gang key
-        Gangs whose status says what a Workload waits for.
+        For each Kueue Workload, the gangs whose status reports why that Workload waits.
     room_appeared : bool
-        Whether capacity was freed since the last turn.
+        Whether capacity was freed since the last iteration of the loop.
     evicted : list of Pod
         Pods that were evicted since disruption budgets were last evaluated.
     victims : set of str
-        UIDs of such pods, from the decision until they are gone. The API shows an eviction only some writes later.
+        UIDs of evicted pods, from the decision until they are gone. The API shows an eviction only after several
+        writes.
     conflicts : dict of gang key to float
-        Gangs whose devices others hold, and when their adoption is retried.
+        When to retry the adoption of each gang whose devices are held by others.
     group_holders : dict of gang key to GroupOrder
         Gangs that hold devices while other gangs of their PodGroup have none.
     paused_until : dict of gang key to float
         Gangs that stay out of the queue in favour of another PodGroup.
     exceeded : dict of gang key to (str, float)
-        Jobs that were evicted at their time limit: the UID of the owner, and that limit.
+        Jobs that were evicted at their time limit, with the owner's UID and the limit in seconds.
     """
 
     known: world.World
@@ -99,19 +102,19 @@ class Context:
         self.overdue = overdue_pods.OverduePods(self.known, wall_clock=self.wall_clock)
         self.places = queue_places.QueuePlaces(timestamps.timestamp(self.wall_clock()), wall_clock=self.wall_clock)
         self.refused = refused_nodes.RefusedNodes(self.known, wall_clock=self.wall_clock)
-        self.reported_gates: set[str] = set()  # UIDs of the pods that have the message of a `holds.PodHold`
+        self.reported_gates: set[str] = set()  # UIDs of pods on which a `holds.PodHold` was already reported
         self._answered_at = -math.inf
         self._answers: dict[Hashable, Any] = {}
         self.pins = pins.Pins(self.known)
         self.priorities = workload_priorities.WorkloadPriorities(self.known)
 
     def holding(self, gang: TrackedGang) -> holdings.Holding | None:
-        """Return what the machine lets a gang hold."""
+        """Return the gang's current allocation in the decision machine, or None."""
         held = self.machine.held
         return held[gang.key] if gang.key in held else None  # noqa: SIM401
 
     def running(self, gang: TrackedGang) -> set[str]:
-        """Return the pods by UID that had devices of a gang, exist and have not finished."""
+        """Return the UIDs of the gang's pods that were assigned devices, still exist and have not finished."""
         return {pod.uid for pod in map(self.known.pod_of, gang.ranked) if pod is not None and not pod.finished}
 
     def all_stages(self, gang: TrackedGang) -> list[pods.Pod]:
@@ -119,17 +122,20 @@ class Context:
         return self.members(identities.base(gang.workload.identity).key)
 
     def is_answered(self, gang: TrackedGang) -> bool:
-        """Return whether pods of a gang are held back, and the answer that Kueue has got says more than their gate."""
+        """Return whether the gang has pods gated by another controller, and Muster has answered its Kueue admission check.
+
+        That answer explains the wait better than the gate does.
+        """
         gates = {gate for pod in gang.pods for gate in pod.gates} - {names.GATE}
         return bool(gates) if gang.reserver else gang.key in self.declined and well_known.KUEUE_ADMISSION_GATE in gates
 
     def note_evicted(self, leaving: Iterable[pods.Pod]) -> None:
-        """Count pods as terminating from now on, for their budgets and for gangs that would preempt others."""
+        """Count evicted pods as terminating from now on, for disruption budgets and for preemption decisions."""
         for pod in leaving:
             self.evicted.append(pod)
             self.victims.add(pod.uid)
 
-    # The `holds.ClusterView` of operators.
+    # These methods implement `holds.ClusterView` for operators.
 
     @property
     def objects(self) -> outlines.Objects:

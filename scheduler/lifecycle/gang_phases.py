@@ -1,6 +1,6 @@
 """The phases of a gang, each with its timers. `reconcile` chooses the phase and runs its step.
 
-Times are by the loop's clock, and None while a timer does not run.
+Times use the control loop's clock. A timer that is not running is None.
 """
 
 import math
@@ -12,35 +12,35 @@ from scheduler.workloads import observed_gangs
 
 @dataclass(slots=True)
 class Phase:
-    """Where a gang is in its life cycle."""
+    """The base class for the phases of a gang's life cycle."""
 
     def observe(self, workload: observed_gangs.ObservedGang) -> None:
-        """Stop the timers whose cause is gone."""
+        """Reset the timers whose condition no longer holds in the newly observed state."""
 
 
 class New(Phase):
-    """Complete, and unknown to the machine: it is adopted or submitted."""
+    """The gang is complete, but has not yet been adopted or submitted to the decision machine."""
 
 
 class Queued(Phase):
-    """Complete, and waiting for capacity."""
+    """The gang is complete and waits for capacity."""
 
 
 class Reserved(Phase):
-    """Complete, with devices and without a plan."""
+    """The gang is complete and devices are reserved for it, but it has no plan yet."""
 
 
 class Writing(Phase):
-    """Complete, and its plan is being written."""
+    """The gang's plan is being written to the API server."""
 
 
 class Running(Phase):
-    """Complete, with a plan. Until its pods have nodes it also has a `Binding`."""
+    """The gang is complete and its plan is written. Until its pods are bound, it also has a `Binding`."""
 
 
 @dataclass(slots=True)
 class Degraded(Phase):
-    """A phase in which a gang can't be planned as it is. The timer runs on from one such phase to the next."""
+    """The base class for phases in which a gang can't be planned. `incomplete_since` carries over between them."""
 
     incomplete_since: float | None = None
 
@@ -49,7 +49,7 @@ class Degraded(Phase):
             self.incomplete_since = None
 
     def start_incomplete(self, now: float) -> float:
-        """Start that timer unless it runs, and return its start."""
+        """Set `incomplete_since` to `now` if it is unset, and return it."""
         if self.incomplete_since is None:
             self.incomplete_since = now
         return self.incomplete_since
@@ -65,7 +65,7 @@ class Terminating(Degraded):
 
 @dataclass(slots=True)
 class Invalid(Degraded):
-    """It contradicts itself, or names an object that does not exist; `since` runs while that object may still appear."""
+    """The gang's spec is inconsistent or refers to a missing object. `since` times the wait for that object."""
 
     since: float | None = None
 
@@ -74,14 +74,14 @@ class Invalid(Degraded):
         self.since = self.since if workload.problem else None
 
     def start(self, now: float) -> float:
-        """Start `since` unless it runs, and return it."""
+        """Set `since` to `now` if it is unset, and return it."""
         self.since = now if self.since is None else self.since
         return self.since
 
 
 @dataclass(slots=True)
 class Vanished(Degraded):
-    """No pod is alive; `since` runs while replacements may still come."""
+    """The gang has no live pods. `since` times the wait for replacement pods."""
 
     since: float | None = None
 
@@ -90,7 +90,7 @@ class Vanished(Degraded):
         self.since = None if workload.members else self.since
 
     def start(self, now: float) -> float:
-        """Start `since` unless it runs, and return it."""
+        """Set `since` to `now` if it is unset, and return it."""
         self.since = now if self.since is None else self.since
         return self.since
 
@@ -100,14 +100,14 @@ class Vanished(Degraded):
 
 @dataclass(slots=True)
 class Binding:
-    """Exists from the ungating of a plan's pods until all of them are bound.
+    """Timers for the period from ungating a plan's pods until all of them are bound.
 
     Attributes
     ----------
     unexplained_since : float
-        Since when no cause is known for which they are not bound; infinite while there is one.
+        Since when the pods have been unbound for no identifiable reason. Infinity while there is a reason.
     stranded_since : dict of UID to float
-        Since when pods are pinned to nodes that do not take them.
+        Since when each pod has been pinned to a node that does not accept it.
     """
 
     ungated_at: float
@@ -117,11 +117,20 @@ class Binding:
 
 @dataclass(slots=True)
 class Startup:
-    """Bound pods that have not started: since when some lack their driver (infinite for none), and each its sandbox.
+    """Timers for pods that are bound but have not started.
 
-    `partial_since` says since when they wait for replacements of pods that did not get their devices from a plugin.
-    `planned` has the pods of such a plan as they were last seen, by UID: a controller may delete a rejected one at once.
-    `bound_at` says when each of them came to its node.
+    Attributes
+    ----------
+    driverless_since : float
+        Since when some pods have lacked their DRA driver, or infinity.
+    preparing_since : dict of UID to float
+        Since when each pod has waited for its sandbox.
+    partial_since : float
+        Since when the gang has waited for replacements of pods that got no devices from a device plugin.
+    planned : dict of UID to Pod
+        The last seen version of each pod of a device plugin plan. A controller may delete a rejected pod at once.
+    bound_at : dict of UID to float
+        When each pod in `planned` was bound.
     """
 
     driverless_since: float = math.inf
@@ -133,16 +142,16 @@ class Startup:
 
 @dataclass(slots=True)
 class Recovery:
-    """A gang that has lost pods.
+    """Timers for a gang that has lost pods.
 
     Attributes
     ----------
     unplaced_since : float or None
-        Since when replacements exist and can't have the devices of the lost pods.
+        Since when replacement pods have existed that can't reuse the devices of the lost pods.
     below_minimum_since : float or None
-        Since when it is below its minimum, if it has a grace period.
+        Since when the gang has been below its minimum, if it has a grace period.
     grace_until : float
-        When that period ends.
+        When the grace period ends.
     """
 
     unplaced_since: float | None = None
@@ -150,17 +159,16 @@ class Recovery:
     grace_until: float = -math.inf
 
     def start_unplaced(self, now: float) -> float:
-        """Start `unplaced_since` unless it runs, and return it."""
+        """Set `unplaced_since` to `now` if it is unset, and return it."""
         if self.unplaced_since is None:
             self.unplaced_since = now
         return self.unplaced_since
 
     def start_grace(self, grace_s: float, now: float) -> None:
-        """Start the grace period unless it runs; its length may change."""
+        """Start the grace period if it is not running, and set its end to `grace_s` after its start."""
         if self.below_minimum_since is None:
             self.below_minimum_since = now
         self.grace_until = self.below_minimum_since + grace_s
 
     def stop_grace(self) -> None:
-        """End the grace period."""
         self.below_minimum_since, self.grace_until = None, -math.inf

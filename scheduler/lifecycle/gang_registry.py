@@ -1,4 +1,7 @@
-"""The gangs that a leader tracks, the stages of each, and when to look at which again."""
+"""The gangs that the leader tracks, and the timers for reconciling them.
+
+A stage is a part of a workload that is scheduled as a gang of its own, such as the followers of a leader pod.
+"""
 
 import math
 from collections.abc import Callable, Iterable, Iterator
@@ -12,21 +15,21 @@ Mark = Callable[[observed_gangs.Identity], None]
 
 @dataclass(slots=True, eq=False)
 class GangRegistry:
-    """Tracked gangs.
+    """The tracked gangs and their reconciliation timers.
 
     Parameters
     ----------
     mark : callable
-        Has a gang, with all its stages, looked at in the next turn.
+        Queues a gang and all its stages for reconciliation in the next iteration.
 
     Attributes
     ----------
     gangs : dict of key to TrackedGang
-        Gangs that exist or hold something.
+        Gangs that exist or still hold resources.
     short : set of key
-        Gangs that run without all their pods: they ask again as soon as room appears.
+        Gangs that run without all their pods. They retry as soon as capacity is freed.
     hidden : set of key
-        Gangs with a pod on devices that are not published now: they are adopted when these are back.
+        Gangs with a pod on currently unpublished devices. They are adopted when the devices return.
     """
 
     mark: Mark
@@ -39,7 +42,7 @@ class GangRegistry:
     _awaited: dict[observed_gangs.Identity, float] = field(default_factory=dict)
 
     def track(self, workload: observed_gangs.ObservedGang) -> tuple[tracked_gangs.TrackedGang, bool]:
-        """Return the tracked gang of a workload, and whether it is new here."""
+        """Get or create the tracked gang for a workload, and return it with whether it was created."""
         key = workload.identity.key
         known = self.gangs.get(key)
         if known is not None:
@@ -50,7 +53,7 @@ class GangRegistry:
         return gang, True
 
     def forget(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Track a gang no more."""
+        """Stop tracking a gang and cancel its timers."""
         self.gangs.pop(gang.key, None)
         first = identities.base(gang.workload.identity).key
         self._stages[first].discard(gang.key)
@@ -62,48 +65,48 @@ class GangRegistry:
         self.hidden.discard(gang.key)
 
     def stages(self, key: str) -> list[tracked_gangs.TrackedGang]:
-        """Return all stages of a gang, by the key of the first."""
+        """Return all tracked stages of a gang, given the key of its first stage."""
         return [self.gangs[stage] for stage in sorted(self._stages.get(key, ()))]
 
     def ended_stages(self, identity: observed_gangs.Identity, seen: Iterable[str]) -> list[tracked_gangs.TrackedGang]:
-        """Return the stages of a gang that are not among those seen."""
+        """Return the tracked stages of a gang whose keys are not in `seen`."""
         present = set(seen)
         return [gang for gang in self.stages(identity.key) if gang.key not in present]
 
     def reserved_for(self, reserver: str) -> list[tracked_gangs.TrackedGang]:
-        """Return the gangs that are kept for a Workload of Kueue."""
+        """Return the gangs that hold a reservation for the Kueue Workload `reserver`."""
         return [gang for gang in self.gangs.values() if gang.reserver == reserver]
 
-    # When to look again.
+    # Scheduling of reconciliations.
 
     def look_again(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Look at a gang in the next turn, with all its stages."""
+        """Queue a gang and all its stages for reconciliation in the next iteration."""
         self.mark(identities.base(gang.workload.identity))
 
     def look_at(self, gang: tracked_gangs.TrackedGang, due: float) -> None:
-        """Look at a gang at a time, or earlier if it is due earlier; infinite for never."""
+        """Schedule a reconciliation at time `due` (infinity for never), unless an earlier one is scheduled."""
         if due < self._due.get(gang.key, math.inf):
             self._due[gang.key] = due
 
     def look_for(self, identity: observed_gangs.Identity, due: float) -> None:
-        """Look at a time at the pods of a gang that need not be tracked: none of them may have devices."""
+        """Schedule a reconciliation at time `due` for a gang that may be untracked, as when no pod requests devices."""
         self._awaited[identity] = due
 
     def postpone(self, gang: tracked_gangs.TrackedGang, due: float) -> None:
-        """Look at a gang at a time, and not before on its own account."""
+        """Make a gang back off until time `due`, replacing any earlier timer."""
         self._due[gang.key] = due
         self._postponed.add(gang.key)
 
     def postponed(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Return whether a gang is to pause still. A time of `look_at` is no pause: it may be minutes away."""
+        """Return whether a back-off from `postpone` still runs. A `look_at` timer, maybe minutes away, does not count."""
         return gang.key in self._postponed and self._due.get(gang.key, now) > now
 
     def next_due(self) -> float:
-        """Return when the next gang is due; infinite for never."""
+        """Return the time of the next scheduled reconciliation, or infinity."""
         return min((*self._due.values(), *self._awaited.values()), default=math.inf)
 
     def wake(self, now: float) -> None:
-        """Look again at the gangs that are due."""
+        """Queue the gangs whose timers have expired for reconciliation."""
         for key in [key for key, due in self._due.items() if due <= now]:
             del self._due[key]
             self._postponed.discard(key)
@@ -114,16 +117,16 @@ class GangRegistry:
             self.mark(identity)
 
     def room_appeared(self, now: float) -> None:
-        """Have the gangs that run without all their pods ask again."""
+        """Schedule an immediate retry for running gangs that lack pods, because capacity was freed."""
         self._due.update(dict.fromkeys(self.short, now))
 
     def room_changed(self, due: float) -> None:
-        """Have the gangs that run without all their pods learn by a time what they lack now."""
+        """Reconcile running gangs that lack pods by time `due`, to refresh the reason why those pods wait."""
         for key in self.short & self.gangs.keys():
             self.look_at(self.gangs[key], due)
 
     def fleet_changed(self) -> None:
-        """Reconsider what could never run, what was hidden, and what has lost a node."""
+        """After nodes have changed, requeue the gangs that were rejected, use unpublished devices or have lost a node."""
         hidden, self.hidden = self.hidden, set()
         for gang in self.gangs.values():
             if gang.state is tracked_gangs.State.REJECTED:
@@ -133,5 +136,5 @@ class GangRegistry:
                 self.look_again(gang)
 
     def plans_but(self, gang: tracked_gangs.TrackedGang) -> Iterator[plans.Plan]:
-        """Yield the plans in force of all other gangs."""
+        """Yield the current plans of all gangs except `gang`."""
         return (other.plan for other in self.gangs.values() if other.plan is not None and other is not gang)

@@ -1,4 +1,4 @@
-"""Reserves devices for gangs whose pods do not exist yet, as Kueue's admission check asks."""
+"""Reserves devices on behalf of Kueue's admission check for gangs whose pods do not exist yet."""
 
 from collections.abc import Iterator
 
@@ -17,10 +17,10 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 
 def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> Step[tuple[TrackedGang, bool]]:
-    """Return the tracked gang for a request, and whether it has given up devices that no longer suit."""
+    """Track the gang of a reservation request. Return it, and whether an unsuitable earlier allocation was dropped."""
     gang = yield from transitions.track(ctx, workload)
     if _is_superseded(gang, workload) and gang.placement is not None and workload.gang is not None:
-        # In one step, where there is capacity: gangs that wait would take what is given back first.
+        # Swap the reservation in one step if possible. Waiting gangs would take any devices that were freed first.
         gang.reserved_by(reserver)
         gang.see(workload)
         yield Decide(events.GangChanged(workload.gang))
@@ -34,9 +34,9 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
 
 
 def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
-    """Return whether the pods of a gang end, and the next ones can't have their places.
+    """Return whether the gang's old pods are terminating and the newly admitted `workload` can't reuse their placement.
 
-    Kueue admits an evicted Workload again while its pods still end, maybe for other nodes.
+    Kueue may readmit an evicted Workload, possibly to other nodes, while its pods are still terminating.
     """
     if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
         return False
@@ -47,7 +47,7 @@ def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
 
 
 def count_growth(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> int:
-    """Return how many more pods are asked for than run; 0 for a gang that does not run."""
+    """Return how many more pods `workload` requests than the gang has placed, or 0 if the gang is not running."""
     holding = ctx.holding(gang)
     if gang.plan is None or holding is None or workload.gang is None:
         return 0
@@ -55,7 +55,7 @@ def count_growth(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> int
 
 
 def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> reasons.Rejection | None:
-    """Return why a gang that runs can't have as many pods as is asked; nothing is reserved for the new ones."""
+    """Return why a running gang can't grow to the size of `workload`, or None if it can. Nothing is reserved."""
     machine, asked = ctx.machine, workload.gang
     assert asked is not None
     beyond = machine.beyond_quota(asked)
@@ -73,12 +73,9 @@ def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> 
 
 
 def release(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) -> Step[None]:
-    """Keep nothing for a gang without pods any more; one with pods is looked at as any other.
+    """End a gang's Kueue reservation. A gang without pods is dropped, and a gang with pods is reconciled as usual.
 
-    Parameters
-    ----------
-    keep_record : bool
-        Its GangPlacement, which says why there is no room, stays for people to read.
+    With `keep_record`, the GangPlacement stays, so that users can read why the gang did not fit.
     """
     gang.end_reservation()
     if gang.plan is None and all(member.pod.gone for member in gang.workload.members):
@@ -91,18 +88,19 @@ def release(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = Fal
 
 
 def _is_superseded(gang: TrackedGang, workload: ObservedGang) -> bool:
-    """Return whether another Workload of the job has asked for other pods, which have not come.
+    """Return whether the gang has a still unused reservation for a different request than `workload`.
 
-    Kueue gives the next Workload of an elastic job its quota before it ends the last one.
+    Kueue reserves quota for the next Workload of an elastic job before it finishes the previous Workload.
     """
     asked = gang.placement.gang if gang.placement is not None else gang.workload.gang
     return bool(gang.reserver) and gang.plan is None and asked != workload.gang
 
 
 def _suits(held: placements.Placement, asked: gangs.Gang, room: snapshots.Snapshot) -> bool:
-    """Return whether each rank of an admission may have the node and the devices that this rank holds.
+    """Return whether the existing placement `held` satisfies the newly admitted gang, pod by pod.
 
-    The two gangs can't be compared: pods name their places by node selectors, and an admission by flavours and domains.
+    The two gangs can't be compared directly, because pods use node selectors while a Kueue admission uses flavors and
+    domains.
     """
     fleet = room.topology
     if _devices(held.gang) != _devices(asked) or assigned_domains.broken(fleet, asked, held.grants):
@@ -118,7 +116,7 @@ def _suits(held: placements.Placement, asked: gangs.Gang, room: snapshots.Snapsh
 
 
 def _devices(gang: gangs.Gang) -> list[object]:
-    """Return by rank which devices a pod asks for, in each of its alternatives."""
+    """Return the device requests of each pod in rank order, including all alternatives."""
     ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.ranks())
     return [[(way.gpus, way.gpu_milli, way.mig, way.nics) for way in own] for own in ways]
 

@@ -1,4 +1,4 @@
-"""Places gangs anew whose devices other pods still have, where others are free."""
+"""Moves a planned gang to free devices when other pods are slow to vacate the planned ones."""
 
 from dataclasses import dataclass, field
 
@@ -10,17 +10,24 @@ from scheduler.lifecycle.views import occupied_devices, other_devices
 
 @dataclass(slots=True, eq=False)
 class LateWrites:
-    """Remembers for which gangs other devices were searched, and whether those had to be as near together as planned."""
+    """Searches for other devices for gangs whose plan is blocked by pods that still hold its devices.
+
+    `_searched` records for each gang whether the last search required a placement as compact as the planned one.
+    """
 
     _searched: dict[str, bool] = field(default_factory=dict)
 
     def step(self, ctx: Context, now: float) -> Step[None]:
-        """Search for each gang when it is late, when it would take a wider place, and whenever capacity is freed."""
+        """Try to place each blocked gang elsewhere.
+
+        A search runs when the gang becomes late, when it starts to accept a less compact placement, and whenever
+        capacity is freed.
+        """
         late, unbegun, gangs = ctx.writes.late, ctx.writes.unbegun, ctx.registry.gangs
         before, self._searched = self._searched, {}
         for key in sorted(late & gangs.keys()):
             if key not in late:
-                continue  # it yielded to another one
+                continue  # it has just yielded its devices to another gang
             gang = gangs[key]
             near_until = ctx.writes.late_since.setdefault(key, now) + other_devices.NEAR_S
             gang.stays_near = self._searched[key] = now < near_until

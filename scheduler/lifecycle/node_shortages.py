@@ -14,12 +14,12 @@ from scheduler.model import names
 from scheduler.objects import pods
 
 SHOW_S = 30.0
-"""Gangs that wait for so long need more nodes; most others start when the next one ends."""
+"""How long a gang waits before its pods are marked unschedulable. Shorter waits usually end when another gang finishes."""
 
 RENEW_S = 0.5
-"""What was shown is renewed after `SHOW_S`, and later for a large gang: after so long for each pod.
+"""The minimum interval between updates of the conditions, per pod of the gang. The total is at least `SHOW_S`.
 
-Another reason of a standalone pod shows sooner: it has no status that would say it.
+A standalone pod's changed reason is written sooner, because it has no GangPlacement status to show it.
 """
 
 
@@ -36,7 +36,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
         if left_s <= other_devices.NEAR_S:  # they will be gone before a node can come, unless they hang
             since = max(since, now + left_s + patience.SAY_S - SHOW_S)
         yield from _show(ctx, gang, [pod for pod in gated if pod.uid in planned], since, now)
-    # An autoscaler would imagine a pod that keeps to others' volumes on any node, and then find none for those.
+    # For a pod confined to its peers' volumes, an autoscaler would add any node, which the peers then could not use.
     if gang.lacks_nodes_since is not None and not self_affinity.is_beside_volumes(gang.workload):
         yield from _show(ctx, gang, unplanned, gang.lacks_nodes_since, now)
     elif marked := [pod for pod in unplanned if pod.unbound]:
@@ -44,7 +44,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
 
 
 def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, now: float) -> Step[None]:
-    """Mark pods that have waited for nodes since some time, or wake the gang when it is time."""
+    """Mark `gated` pods unschedulable once they have waited long enough after `since`, or schedule a wake-up for then."""
     alone = len(ctx.members(gang.key)) == 1 and not gang.workload.missing
     text = scheduler_signs.no_nodes(gang.status.message, alone)
     stale = [pod for pod in gated if pod.unbound != text]

@@ -1,4 +1,4 @@
-"""Applies to gangs what the machine has decided, and what has become of writes."""
+"""Applies the decision machine's effects, and the results of API writes, to tracked gangs."""
 
 from collections.abc import Sequence
 
@@ -26,7 +26,7 @@ from scheduler.workloads import interfaces, plans, replacements
 
 
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
-    """Apply the machine's answer to one event, in its order."""
+    """Apply, in order, the effects that the decision machine returned for one event."""
     for turn, effect in enumerate(decided):
         if isinstance(effect, effects.EvictPods) and effect.reason is effects.Eviction.WEBHOOK_MISSED:
             yield ReplaceMissed([pod for pod in map(ctx.known.pod_of, effect.pods) if pod and not pod.node])
@@ -43,18 +43,21 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
 
 
 def write_succeeded(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """All pods of a plan were ungated."""
+    """Record and report that all pods of the gang's plan were ungated, and requeue the gang."""
     gang.released(now)
     ctx.refused.released(gang)
     yield Report(gang, Topic.UNGATED)
-    # Whatever was seen of the gang during the write has waited for its end.
+    # Changes observed during the write were deferred until now.
     yield Requeue(gang, when_bound=not isinstance(gang.phase, gang_phases.Writing))
 
 
 def write_failed(
     ctx: Context, gang: TrackedGang, problem: str, stands: plans.Plan | None, still_gated: bool, now: float
 ) -> Step[None]:
-    """Its plan could not be written, and `stands` is in force; `still_gated` if the gates can't be removed."""
+    """Handle a failed plan write: fall back to the plan `stands`, if any, and arrange a retry.
+
+    `still_gated` means that the scheduling gates could not be removed.
+    """
     written = gang.plan
     assert written is not None
     gang.write_failed(stands, now, begun=stands is written)
@@ -68,7 +71,7 @@ def write_failed(
 
 
 def may_stay(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether nobody waits for the nodes of a preempted gang any more, and its quota allows it."""
+    """Return whether a gang's preemption can be cancelled: nothing waits for its nodes any more, and it fits its quota."""
     machine, asked = ctx.machine, gang.workload.gang
     nodes = frozenset(pod.node for pod in plan_members.evicted_with(ctx.known, gang.workload))
     if asked is None or not nodes.isdisjoint(machine.foreign.short):
@@ -90,7 +93,7 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             since = gang.lacks_nodes_since
             gang.placed(placement, decision, because)
             if since is not None and len(placement.grants) < _count_asking(ctx, gang):
-                gang.refused(True, since)  # its other pods go on asking for nodes
+                gang.refused(True, since)  # its remaining pods still need nodes
             yield from _start(ctx, gang, now)
             yield from _evict_nodeless_pods(ctx, gang)
         case effects.Wait(_, rejection):
@@ -133,7 +136,7 @@ def _start(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from transitions.narrow_plan(gang, gang.plan, gang.uids)  # terminating pods take no write, and need none
     elif gang.reserver:
         yield Report(gang, Topic.RESERVED_FOR_KUEUE)
-        yield Decide(events.Bound(gang.key))  # reserved until pods come or Kueue takes it back, not for a time
+        yield Decide(events.Bound(gang.key))  # no timeout: this lasts until pods appear or Kueue withdraws
 
 
 def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
@@ -147,11 +150,11 @@ def _is_start_deferred(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[None]:
-    """Follow what is left of a gang; its other pods are asked for again."""
+    """Shrink the gang's plan to the pods in `effect.keeps`, evict surplus pods, and requeue it to place the missing ones."""
     before = gang.plan
     left = tuple(gang.ranked[rank] for rank in effect.keeps) if before is not None else ()
     if before is None or gang.planned.isdisjoint(left):
-        # The devices were reserved for pods that have none yet, which need all of them.
+        # The devices were only reserved, and the pods that wait for them need the full set.
         yield from transitions.drop_plan(ctx, gang)
         gang.waits()
         yield Decide(events.Reconsidered(gang.key))
@@ -172,7 +175,7 @@ def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[Non
 
 def _reject(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, now: float) -> Step[None]:
     if gang.plan is None and not gang.reserver and ctx.view.awaits_devices(gang.workload.identity, ctx.compiled):
-        gang.waits()  # the last node with such devices has left
+        gang.waits()  # the last node with such devices was removed
         yield Requeue(gang)
         return
     gang.refused(node_demand.would_end(rejection, ctx.compiled.topology.tree), now)
@@ -223,7 +226,7 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
 
 
 def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Effect]) -> None:
-    """Note for whom the pods of a gang are preempted: for the gang that starts next."""
+    """Record which gang the pods of `gang` are preempted for: the first gang that starts in the `later` effects."""
     starts = (ctx.registry.gangs.get(each.gang.name) for each in later if isinstance(each, effects.Start))
     preemptor = next(starts, None)
     if preemptor is not None and preemptor.pods and (identity := ctx.gang_of(preemptor.pods[0])) is not None:
@@ -232,5 +235,5 @@ def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Eff
 
 
 def _count_asking(ctx: Context, gang: TrackedGang) -> int:
-    """Return how many pods of a gang have or want devices; one that grows in part is read without the rest."""
+    """Count the gang's live pods that request devices, including those omitted from the workload during partial growth."""
     return sum(pod.has_devices and not (pod.gone or pod.deleting) for pod in ctx.members(gang.key))

@@ -1,6 +1,7 @@
-"""Pods with devices that are being deleted and do not end.
+"""Tracks pods with devices that are stuck terminating.
 
-A kubelet that does not answer ends no pod: it stays for days, with its devices, until a person says that the machine is off.
+A pod on an unreachable kubelet can hold its devices for days, until an administrator confirms that the node is shut
+down.
 """
 
 import math
@@ -17,13 +18,14 @@ from scheduler.snapshot import admissions, topologies
 from scheduler.workloads import observed_gangs
 
 LATE_S = 60.0
-"""A pod ends within its grace period; its kubelet needs some time to say so."""
+"""How long after its grace period a pod counts as overdue. The kubelet needs some time to report the termination."""
 
 VICTIM_S = 600.0
-"""A pod that was evicted to make room is waited for so long after its time, as long as its node answers.
+"""How long past its grace period to wait for a preempted pod, provided that its node is Ready.
 
-kube-scheduler evicts nobody else for a pod while a victim of it ends on a node that is still open, however long that takes
-(``PodEligibleToPreemptOthers``). Here it has an end, since a process that hangs in a GPU's driver stays until a reboot.
+kube-scheduler waits without limit for a victim on a usable node before it preempts others
+(``PodEligibleToPreemptOthers``). Muster sets a limit, because a process that hangs in a GPU driver stays until a
+reboot.
 """
 
 FOR_ROOM = frozenset(
@@ -31,23 +33,24 @@ FOR_ROOM = frozenset(
 )
 
 ALIKE_S = 2 * VICTIM_S
-"""Pods of one gang or owner that hang on two nodes which answer have the cause in common, such as a file server that is down.
+"""How long a gang or owner is exempt from preemption after its pods got stuck terminating on two or more Ready nodes.
 
-The others would hang too, so they are not evicted for so long after the last of these should have ended. One pod that hangs
-says nothing about others. This outlasts the wait for victims, so that other gangs leave first.
+Such pods probably share a cause, such as a file server outage, so the remaining pods would hang too. One stuck pod is
+no evidence. The time counts from the latest deletion deadline, and exceeds `VICTIM_S` so that other gangs are preempted
+first.
 """
 
 
 @dataclass(slots=True, eq=False)
 class OverduePods:
-    """The pods that should have ended.
+    """Tracks pods that are still terminating well after their grace period.
 
     Attributes
     ----------
     next_due : float
-        When the next pod should have ended, in the time of the loop; infinite for never.
+        The loop time at which `update` must run next, or infinity.
     hanging : frozenset of str
-        Keys of gangs and UIDs of owners whose pods would not end; see `ALIKE_S`.
+        Keys of gangs and UIDs of owners whose pods are expected to hang if deleted. See `ALIKE_S`.
     """
 
     known: world.World
@@ -64,7 +67,7 @@ class OverduePods:
         self.known.listeners.append(self.take)
 
     def take(self, change: mirror.Change) -> None:
-        """Take note of a pod that is being deleted, or has ended."""
+        """Update the set of terminating pods with devices from a change in the mirror."""
         if change.kind != "pods":
             return
         pod = change.after
@@ -74,7 +77,7 @@ class OverduePods:
             self._ending.discard(change.key)
 
     def update(self, now: float) -> list[mirror.Key]:
-        """Return the pods whose cause has changed."""
+        """Recompute which pods are overdue and why, and return the keys of the pods for which that changed."""
         before, self._late, self.next_due = self._late, {}, math.inf
         for key in sorted(self._ending):
             pod = self.known.store["pods"][key]
@@ -89,7 +92,7 @@ class OverduePods:
         return sorted(key for key in before.keys() | self._late.keys() if before.get(key) != self._late.get(key))
 
     def hangs(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether the pods of a gang are not expected to end when they are deleted."""
+        """Return whether the gang's pods are expected to get stuck terminating if they are deleted."""
         if not self.hanging:
             return False
         return any(not self.hanging.isdisjoint(self._kin(member.pod)) for member in workload.members)
@@ -109,21 +112,21 @@ class OverduePods:
         self.next_due = min([self.next_due, *(now + left_s[kin] for kin in self.hanging)])
 
     def _kin(self, pod: pods.Pod) -> list[str]:
-        """Return the gang and the owner of a pod."""
+        """Return the pod's gang key and owner UID, omitting any that it lacks."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name))
         return [kin for kin in (identity.key if identity else "", pod.owner.uid) if kin]
 
     def any_of(self, members: Iterable[pods.Pod]) -> bool:
-        """Return whether one of some pods should have ended."""
+        """Return whether any of `members` is stuck terminating."""
         return bool(self._late) and any((pod.namespace, pod.name) in self._late for pod in members)
 
     def causes(self, members: Iterable[pods.Pod] | None = None) -> list[Cause]:
-        """Return a cause for each pod that should have ended, of some pods or of all."""
+        """Return a cause for each pod that is stuck terminating, among `members` or by default in the whole cluster."""
         keys = self._late if members is None else [(pod.namespace, pod.name) for pod in members]
         return [self._late[key] for key in keys if key in self._late]
 
     def on_nodes_of(self, gang: gangs.Gang, fleet: topologies.Topology) -> list[pods.Pod]:
-        """Return such pods on the nodes that a gang may choose, whatever their taints: a dead node has some."""
+        """Return the overdue pods on nodes that the gang selects. Taints are ignored, because dead nodes are tainted."""
         if not self._late:
             return []
         chosen = admissions.of_any_pod(fleet, gang).selected
@@ -149,6 +152,6 @@ class OverduePods:
 
 
 def is_victim(known: world.World, pod: pods.Pod) -> bool:
-    """Return whether a pod was evicted to make room, on a node that answers."""
+    """Return whether the pod was evicted to free capacity and its node is Ready."""
     node = known.live.node(pod.node)
     return (pod.evicted or pod.disrupted) in FOR_ROOM and node is not None and node.ready

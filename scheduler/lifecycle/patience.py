@@ -1,40 +1,44 @@
-"""How long the control loop waits for others before it says so, and before it acts."""
+"""Timeouts: how long the control loop waits for other components before it reports a delay or acts."""
 
 from dataclasses import dataclass
 
 SAY_S = 10.0
-"""What keeps a gang, or its devices, for longer than this is said in its status and in Events."""
+"""How long a gang or its devices may be blocked before the reason is reported in its status and in Events."""
 
 BEHIND_S = 5.0
-"""What was not seen is missing after this. Each kind has its own watch, one may be behind another, and people create the
-objects of a gang one after the other.
+"""How long to wait before an unseen object counts as missing.
+
+The watches of different kinds can lag behind each other, and users create the objects of a gang one after another.
 """
 
 OWNER_S = 660.0
-"""Devices are kept so long for a pod that its owner recreates: the longest pause of the Job controller is 10 minutes."""
+"""How long devices stay reserved for a pod that its owner will recreate. The Job controller backs off for up to 10 minutes."""
 
 
 SANDBOX_S = 120.0
-"""A kubelet has mounted the volumes of a bound pod and had its devices prepared after this, if all goes well."""
+"""The time within which a kubelet normally mounts a bound pod's volumes and prepares its devices."""
 
 VICTIMS_S = 40.0
-"""The victims of kube-scheduler have ended after this, unless they have more than the default grace period."""
+"""The time within which pods preempted by kube-scheduler terminate, given the default grace period."""
 
 NODE_S = 600.0
-"""An autoscaler has added a node with GPUs after this, if it can."""
+"""The time that an autoscaler is given to add a GPU node."""
 
 REMAKE_S = 20.0
-"""An owner that does not pause has made the next pods of an evicted gang so long after the last one is gone."""
+"""The time that a controller without back-off needs to recreate an evicted gang's pods after the last one is gone."""
 
 
 ENDING_S = 5.0
-"""Pods whose owner was deleted or suspended go within moments; whatever still ends after that keeps only its own devices."""
+"""How long to wait for the pods of a deleted or suspended owner.
+
+After that, each terminating pod holds only its own devices.
+"""
 
 RENEW_S = 30.0
-"""A gang that runs without all its pods learns after this what it lacks by now: each renewal costs a search."""
+"""The interval at which a running gang with unplaced pods refreshes the reason. Each refresh costs a placement search."""
 
 LOOK_S = 1.0
-"""A gang of which no pod is left for a moment is looked at so often."""
+"""The polling interval for brief waits, such as for a gang that momentarily has no pods."""
 
 BIND_S, INCOMPLETE_S, RESPAWN_S = 300.0, 30.0, 120.0
 """The defaults of `Patience`."""
@@ -42,18 +46,18 @@ BIND_S, INCOMPLETE_S, RESPAWN_S = 300.0, 30.0, 120.0
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """Durations in seconds.
+    """The configurable timeouts of the life cycle, in seconds.
 
     Attributes
     ----------
     bind_s : float
-        For kube-scheduler to bind released pods.
+        For kube-scheduler to bind ungated pods.
     incomplete_s : float
-        For missing pods, before the gang's status names them: its size may be mistyped, or a pod of it refused.
+        For missing pods, before the gang's status reports them. The size may be mistyped, or a pod was denied.
     respawn_s : float
-        For an owner to recreate the pods of an evicted gang, whose devices are kept meanwhile.
+        For an owner to recreate the pods of an evicted gang, whose devices stay reserved meanwhile.
     missing_s : float
-        For the successor of a deleted pod that no owner recreates; 0 keeps its devices until the gang ends.
+        For the replacement of a deleted pod that no owner recreates. 0 reserves its devices until the gang ends.
     """
 
     bind_s: float

@@ -1,6 +1,7 @@
-"""When each gang was queued. That time is its place among its equals, and stands in its record for the next leader.
+"""Queue positions. The time at which a gang was queued orders it among gangs of equal priority.
 
-The age of its pods does not tell it: an evicted gang keeps its place and gets new pods.
+The time is stored in the GangPlacement for the next leader. Pod ages can't replace it, because an evicted gang keeps
+its position but gets new pods.
 """
 
 import math
@@ -15,27 +16,28 @@ MICROS = 1_000_000
 
 UNRECORDED_US = MICROS // 4
 LONE_US = MICROS // 2
-"""Of a lone pod the next leader knows only the second in which it was made, and puts it `UNRECORDED_US` into that.
+"""The offset within a second, in microseconds, for the queue times of gangs that arrive after a standalone pod.
 
-So the gangs of that second which came before the first lone pod have places at its start, and the others from `LONE_US` on.
-All lone pods of the second stand between these: no leader could tell later which of them came after such a gang.
+For a standalone pod, the next leader has only the second of its creation, and adds `UNRECORDED_US`. Gangs that arrived
+before that second's first standalone pod therefore get times at the start of the second, and later gangs from `LONE_US`
+on. All standalone pods lie in between, because a later leader could not recover their order relative to those gangs.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class _Kept:
-    """The place of a gang that the machine does not know now.
+    """The saved queue position of a gang that is currently not in the decision machine.
 
     Attributes
     ----------
     until : float
-        By the loop's clock.
+        The loop time at which the entry expires.
     owners : frozenset of str
-        UIDs of which the gang has to have one, else it is other work of the same name; empty where that is settled.
+        The gang must have one of these UIDs, or it is a different workload of the same name. Empty once verified.
     lasts_s : float or None
-        The run time by which it was due under an earlier leader.
+        The expected run time from which a previous leader computed the gang's deadline.
     inherited : bool
-        Whether it stands in a record of an earlier leader.
+        Whether the entry comes from a GangPlacement of a previous leader.
     """
 
     queued_us: int
@@ -47,12 +49,12 @@ class _Kept:
 
 @dataclass(slots=True, eq=False)
 class QueuePlaces:
-    """The places of one leader's gangs, in microseconds since 1970; no two are the same.
+    """Assigns each gang a unique queue position, which is a Unix time in microseconds.
 
     Attributes
     ----------
     began : str
-        When this term did: gangs whose pods are older have waited since before it.
+        When this replica became the leader. Gangs with older pods were already waiting then.
     """
 
     began: str = field(default_factory=timestamps.timestamp)
@@ -64,13 +66,13 @@ class QueuePlaces:
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def restore(self, recorded: Mapping[str, tuple[float, frozenset[str], float | None]], until: float) -> None:
-        """Keep the places on the records of an earlier leader, each with their owners, for gangs that come until some time."""
+        """Load the queue positions that a previous leader recorded, for gangs that reappear before `until`."""
         for key, (at_s, owners, lasts_s) in recorded.items():
             self._kept[key] = _Kept(round(at_s * MICROS), until, owners, lasts_s, inherited=True)
-            self._last_us = max(self._last_us, self._kept[key].queued_us)  # its clock may have been ahead
+            self._last_us = max(self._last_us, self._kept[key].queued_us)  # that leader's clock may have been ahead
 
     def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
-        """Drop the place that is kept under the name of a gang if it is too old, or that of other work."""
+        """Discard the workload's saved queue position if it has expired or belongs to another workload of the same name."""
         key = workload.identity.key
         kept = self._kept.pop(key, None)
         if kept is None or now >= kept.until:
@@ -80,7 +82,10 @@ class QueuePlaces:
             self._kept[key] = replace(kept, owners=frozenset())
 
     def take(self, workload: observed_gangs.ObservedGang, now: float) -> int:
-        """Return the place of a gang that is submitted or adopted: the one that was kept for it, else the last."""
+        """Assign and return a gang's queue position.
+
+        That is its saved position, else one by pod age if it predates this leader, else the end of the queue.
+        """
         self.meet(workload, now)
         key, created = workload.identity.key, pods.newest_created(member.pod for member in workload.members)
         if key in self._kept:
@@ -93,7 +98,7 @@ class QueuePlaces:
         return self._taken[key]
 
     def _next(self, lone: bool) -> int:
-        """Return the place of a gang or a lone pod that comes now."""
+        """Allocate the queue position for a gang, or a standalone pod if `lone`, that arrives now."""
         second_us = int(self.wall_clock()) * MICROS
         if not lone or self._last_us >= second_us + MICROS:  # a clock was ahead
             self._last_us = max(self._last_us + 1, second_us)
@@ -103,27 +108,27 @@ class QueuePlaces:
         return self._last_lone_us
 
     def keep(self, key: str, now: float, until: float) -> None:
-        """Keep the place of a gang that is about to leave the machine."""
+        """Save until `until` the queue position of a gang that is about to be removed from the decision machine."""
         self._kept = {other: kept for other, kept in self._kept.items() if now < kept.until}
         if key in self._taken:
             self._kept[key] = _Kept(self._taken[key], until)
 
     def leave(self, key: str) -> None:
-        """Forget the place of a gang that the machine knows no more."""
+        """Forget the queue position of a gang that was removed from the decision machine."""
         self._taken.pop(key, None)
 
     def since_s(self, key: str) -> float:
-        """Return when a gang was queued, in seconds since 1970; infinite for one without a place."""
+        """Return the Unix time at which a gang was queued, or infinity if it has no queue position."""
         if key in self._taken:
             return self._taken[key] / MICROS
         return self._kept[key].queued_us / MICROS if key in self._kept else math.inf
 
     def lasts_s(self, key: str) -> float | None:
-        """Return the run time on the record of a gang that has not taken its place again yet."""
+        """Return the expected run time that was saved with a gang's queue position, or None once it is queued again."""
         return self._kept[key].lasts_s if key in self._kept else None
 
     def is_inherited(self, key: str) -> bool:
-        """Return whether a gang has a record of an earlier leader, and this one has neither queued nor adopted it."""
+        """Return whether a previous leader recorded the gang, and this leader has neither queued nor adopted it yet."""
         return key in self._kept and self._kept[key].inherited
 
     def waited_s(self, key: str) -> float:
@@ -132,5 +137,5 @@ class QueuePlaces:
 
 
 def by_age_s(created: str) -> float:
-    """Return the place of a gang without a record by when its newest pod was made, in seconds since 1970."""
+    """Return the queue time, in Unix seconds, of a gang without a GangPlacement, given its newest pod's creation time."""
     return timestamps.seconds(created) + UNRECORDED_US / MICROS

@@ -35,7 +35,6 @@ STEPS: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Ste
 
 
 def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_phases.Phase]:
-    """Return the phase that a gang is in."""
     if not _is_alive(gang.workload):
         return gang_phases.Vanished
     if terminating and gang.plan is None:
@@ -52,7 +51,7 @@ def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_ph
 
 
 def release_strays(ctx: Context, identity: Identity) -> Step[None]:
-    """Ungate the pods that need no plan, and clear the placement of those that have lost theirs."""
+    """Ungate pods that need no plan, and remove the old placement from standalone pods whose claim was deallocated."""
     yield from map(Ungate, ctx.view.strays(identity))
     for pod in ctx.members(identity.key) if identity.kind == "Pod" else ():
         if pod.released and pod.uid not in ctx.known.planned and pins.is_displaced(pod, ctx.known):
@@ -60,7 +59,10 @@ def release_strays(ctx: Context, identity: Identity) -> Step[None]:
 
 
 def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: float) -> Step[None]:
-    """Reconcile the stages of a gang; one that is not seen any more has ended, unless a stage can't be read now."""
+    """Reconcile all stages of a gang, that is, the parts of its workload that are scheduled separately.
+
+    A tracked stage that is missing from `seen` counts as vanished, unless some stage can't be read right now.
+    """
     if len(seen) == 1 and seen[0].gang is None and seen[0].members:
         seen = _split_by_stage(ctx, seen[0])
     tracked = ctx.registry.gangs
@@ -81,14 +83,14 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
 
 
 def update_terms(ctx: Context, seen: list[ObservedGang]) -> Step[None]:
-    """Keep the copy of its PodGroup's terms up to date on each ungated pod."""
+    """Refresh the annotation that copies the PodGroup's settings onto each ungated pod."""
     members = (member.pod for stage in seen for member in stage.members)
     for pod, terms in batch_pod_groups.outdated(members, ctx.objects):
         yield AnnotateTerms(pod, terms)
 
 
 def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
-    """Reconcile one stage."""
+    """Reconcile one stage of a gang: track it, apply the holds, choose its phase, and run the step of that phase."""
     new_owner = yield from _end_if_superseded(ctx, workload, now)
     before = ctx.registry.gangs.get(workload.identity.key)
     terminating = gang_ends.is_terminating(ctx, workload, displaced=before is None or before.plan is None)
@@ -99,11 +101,11 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
     if before is None and not _is_alive(workload):
         return
     if before is not None and before.sheds(workload):
-        return  # it would ask for other devices for the pods that it gave up; their deletion wakes it
+        return  # wait until its preempted pods are deleted, or it would request new devices for them
     workload = _adjusted(ctx, before, workload, now)
     yield from _take_over_pods(ctx, workload, now)
     if not ctx.writes.abandoned.isdisjoint(member.pod.uid for member in workload.members):
-        return  # it is woken when these pods have given their devices back
+        return  # it is reconciled again when these pods' claims are deallocated
     gang = yield from transitions.track(ctx, workload)
     yield from _observe(ctx, gang, workload, new_owner, now)
     phase = gang.enter(phase_of(ctx, gang, terminating))
@@ -111,21 +113,21 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
         phase.start_incomplete(since or now)  # a second wait would leave an outdated message in its status
     yield from STEPS[type(phase)](ctx, gang, now)
     if not isinstance(phase, gang_phases.Vanished) and _is_queued_in_vain(ctx, gang):
-        ctx.places.keep(gang.key, now, now + ctx.patience.respawn_s)  # people may recreate its pods
+        ctx.places.keep(gang.key, now, now + ctx.patience.respawn_s)  # a user may recreate its pods
         yield from transitions.withdraw(ctx, gang, now)
 
 
 def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:
-    """End the tracked gang of this name if it is other work, or is to be adopted anew.
+    """End the tracked gang of this name if a new workload has replaced it, or if it must be adopted again.
 
-    Return whether its pods run on under an owner that was recreated.
+    Return whether its pods keep running under a recreated owner.
     """
     before = ctx.registry.gangs.get(workload.identity.key)
     if before is None:
         return False
     new_owner = before.has_recreated_owner(workload)
     if new_owner and not before.runs_in(workload):
-        yield from gang_ends.end(ctx, before, now)  # the new work has to wait for its turn
+        yield from gang_ends.end(ctx, before, now)  # the new workload must queue from scratch
         return False
     if before.key in ctx.writes.staying and not workload.evicted:  # its eviction was revoked
         ctx.writes.staying.discard(before.key)
@@ -137,7 +139,7 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
 
 
 def _adjusted(ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float) -> ObservedGang:
-    """Return a gang within its ResourceQuota, with its priority, and without the nodes that have refused it."""
+    """Return the gang cut down to its ResourceQuota, with its priority resolved and refusing nodes excluded."""
     if before is not None:
         ctx.refused.learn_rejected(before, now)
     if before is None or (before.plan is None and not before.reserver):
@@ -147,9 +149,9 @@ def _adjusted(ctx: Context, before: TrackedGang | None, workload: ObservedGang, 
 
 
 def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
-    """End the gangs that had pods of this one: a Job was deleted without its pods, or a label was changed.
+    """End any other gang whose plan contains pods of this workload. Its remaining pods are then adopted again.
 
-    What is left of such a gang is adopted anew.
+    Pods change gangs when a Job is deleted with its pods orphaned, or when a label changes.
     """
     first = identities.base(workload.identity)
     for key in {ctx.known.holders.get(member.pod.uid, "") for member in workload.members}:
@@ -160,7 +162,7 @@ def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[No
 
 
 def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float) -> Step[None]:
-    """Apply the holds, and bring the gang and the machine up to date with what is true in any phase."""
+    """Apply the holds, store the observed workload in the gang, and make the updates that are common to all phases."""
     ctx.places.meet(workload, now)
     if workload.gang is not None:
         if not workload.gang.preempts and (delay_s := ctx.refused.delay_s(workload)):
@@ -182,9 +184,9 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
 
 
 def _split_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedGang]:
-    """Return the pods of all stages by stage, as far as it is known of which they were.
+    """Split a workload's pods by the tracked stage that each last belonged to.
 
-    Their owner can't say so any more when it is suspended, has ended or is gone, and no stage keeps devices for the others.
+    A suspended, finished or deleted owner no longer defines the stages, and no stage holds devices for another.
     """
     parts, left = [], workload.members
     for gang in ctx.registry.ended_stages(workload.identity, (workload.identity.key,)):
@@ -205,10 +207,10 @@ def _has_run(gang: TrackedGang) -> bool:
 
 
 def _is_queued_in_vain(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether an evicted gang waits for devices although it will get no pods: it would keep these from others."""
+    """Return whether an evicted gang is queued although its pods will not be recreated, so that it would block devices."""
     return transitions.is_withdrawable(ctx, gang) and replacements.is_evicted_for_good(gang.workload, ctx.objects)
 
 
 def _outlives_owner(gang: TrackedGang, workload: ObservedGang) -> bool:
-    """Return whether pods run on without the object that has described their gang, and has owned its record."""
+    """Return whether the gang's pods keep running after the deletion of the object that owned them and the GangPlacement."""
     return gang.workload.owner.kind not in ("", "Pod") and workload.owner.kind == "Pod" and gang.runs_in(workload)

@@ -1,4 +1,4 @@
-"""What a step has to report about a gang, as values. `scheduler.messages` words them when the report is made."""
+"""Structured reports about a gang that steps yield. `scheduler.messages` turns them into text."""
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -10,9 +10,9 @@ from scheduler.objects.pods import Pod
 
 
 class Topic(Enum):
-    """What a report is about."""
+    """The situation that a `Report` describes."""
 
-    # Before it has a plan.
+    # Gangs without a plan.
     UNREAD_ANNOTATIONS = auto()
     INVALID = auto()
     CLASS_UNPUBLISHED = auto()
@@ -28,7 +28,7 @@ class Topic(Enum):
     RESERVATION_EXPIRED = auto()
     EVICTED = auto()
 
-    # Its plan.
+    # Writing or adopting a plan.
     WRITE_FAILED = auto()
     UNGATED = auto()
     ADOPTED = auto()
@@ -83,12 +83,12 @@ class Topic(Enum):
 
 @dataclass(slots=True)
 class Report:
-    """Something for the status and the Events of a gang, with the facts that the gang and the cluster do not show.
+    """An update for a gang's status and Events, with the facts that can't be read from the gang or the cluster.
 
     Attributes
     ----------
     names : list of str
-        Nodes, or pods that no longer exist.
+        Names of nodes, or of pods that no longer exist.
     seconds : float
         How long the state has lasted, or may last.
     detail : str

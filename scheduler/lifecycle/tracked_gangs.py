@@ -1,6 +1,6 @@
-"""A gang as the control loop tracks it: what the cluster shows, what the machine let it hold, and how far the writing is.
+"""The control loop's state for one gang: its observed pods, its placement, and the progress of writing its plan.
 
-`check` says which combinations of fields are legal.
+`TrackedGang.check` defines the valid combinations of fields.
 """
 
 import contextlib
@@ -21,11 +21,14 @@ from scheduler.workloads import observed_gangs, plans, recreated_owners, replace
 
 
 class State(Enum):
-    """How far a gang is.
+    """The scheduling progress of a gang.
 
-    ``NEW``: the machine has not answered yet. ``WAITING``: it waits for room, or for pods that its owner recreates.
-    ``RESERVED``: it has devices and no plan yet, because pods are missing. ``WRITING``: its plan is being written.
-    ``RUNNING``: all its pods were released. ``REJECTED``: it can never start as it is.
+    - ``NEW``: the decision machine has not answered yet.
+    - ``WAITING``: the gang waits for capacity, or for its owner to recreate pods.
+    - ``RESERVED``: it has devices but no plan yet, because pods are missing.
+    - ``WRITING``: its plan is being written.
+    - ``RUNNING``: all its pods were ungated.
+    - ``REJECTED``: it can never start as specified.
     """
 
     NEW = "New"
@@ -57,16 +60,16 @@ class IllegalState(AssertionError):
 
 @dataclass(frozen=True, slots=True)
 class MessageFacts:
-    """What a message about a refused gang was made from, so that no code has to read the message.
+    """The structured data behind the message of a waiting or rejected gang, so that no code has to parse the message.
 
     Attributes
     ----------
     progress : str
-        The words for how many of its pods run and wait; only compared with the next ones.
+        The text that states how many pods run and wait. It is only compared with its next value.
     offer : JsonDict or None
-        What others could do for it, as the status has it.
+        The actions by others that would let the gang start, in the format of the status.
     status : str
-        The message for the status, which has a field for the reason; "" for the same as in Events.
+        The message for the status, where the reason has its own field. Empty to use the Event's message.
     """
 
     refusal: reasons.Rejection | None = None
@@ -76,7 +79,6 @@ class MessageFacts:
 
     @property
     def reason(self) -> reasons.Reason | None:
-        """Return the reason of the refusal."""
         return self.refusal.reason if self.refusal else None
 
 
@@ -85,30 +87,30 @@ NO_FACTS = MessageFacts()
 
 @dataclass(slots=True)
 class Status:
-    """What was last reported about a gang, in its GangPlacement, in Events and on its pods.
+    """The last reported state of a gang, as shown in its GangPlacement, in Events and on its pods.
 
     Attributes
     ----------
     message, about, reason, offer
-        The last message, what it was made from, and what the GangPlacement has beside it.
+        The last message, the data behind it, and the accompanying fields of the GangPlacement.
     message_pods : frozenset of str
-        UIDs of the pods that the gang had then: they have the Events, and may own the record.
+        UIDs of the gang's pods at the time of the message. They have the Events, and may own the GangPlacement.
     wait_event_pods, announced : frozenset of str
-        UIDs of the pods that it had at its last Event about a wait, and of those whose start was announced in one.
+        UIDs of the gang's pods at the last Event about waiting, and of the pods whose start an Event has announced.
     tracks_startup : bool
-        Whether the message is about what keeps bound pods from running: it is renewed when these change.
+        Whether the message explains why bound pods are not running. It is then refreshed when they change.
     recorded : bool
         Whether the gang has a GangPlacement.
     conditions_at, conditions_reason
-        When the conditions of its pods last showed autoscalers why it waits, and the reason of that refusal.
+        When and with which reason the pods were last marked unschedulable for autoscalers.
     avoided : tuple of Cause
-        Which nodes are not tried for it now, and why.
+        Which nodes are currently excluded for the gang, and why.
     retry_at : float
-        When a node is tried again whose kubelet has refused it; 0 for none.
+        When a node whose kubelet rejected a pod is tried again, or 0.
     growth : str
-        Why Kueue got no capacity for more pods of it, "" if it has not asked since the gang was last complete.
+        Why Kueue's request to grow the gang was declined. Reset when the gang is complete.
     has_own_events : bool
-        Whether an Event was recorded on its GangPlacement.
+        Whether an Event was recorded on the GangPlacement.
     """
 
     message: str = ""
@@ -130,54 +132,54 @@ class Status:
 
 @dataclass(slots=True, eq=False)
 class TrackedGang:
-    """One gang.
+    """The mutable state that the control loop keeps for one gang.
 
     Attributes
     ----------
     placement : Placement or None
-        What the machine lets it hold.
+        The nodes and devices that the decision machine assigned.
     plan : Plan or None
-        What is written, or being written.
+        The plan that is written, or being written, to the API server.
     decision : int
-        The machine's number of the start.
+        The sequence number of the decision that started the gang.
     because : str
         The event that led to the start.
     reserver : str
-        UID of the Kueue Workload for which devices are kept before the pods exist, "" for none.
+        UID of the Kueue Workload for which devices are reserved before the pods exist, or "".
     promised : str
-        UID of the Workload whose check has named its devices; it stays when the pods have come.
+        UID of the Workload whose admission check named the devices. Unlike `reserver`, it stays set once pods exist.
     evicted_at : float or None
-        When Muster last began to delete its pods.
+        When Muster last began to delete the pods.
     failures : int
-        Writes that failed since the last one that succeeded.
+        The number of consecutive failed writes.
     lone : bool
-        Whether it is a single pod without a group, see `ObservedGang.lone`; kept when the pod is gone.
+        Whether the gang is a standalone pod (`ObservedGang.lone`). The value outlives the pod.
     renamed : bool
-        Whether its owner recreates it as another gang, see `ObservedGang.renamed`; kept when the pod is gone.
+        Whether the owner recreates the pod as a different gang (`replacements.is_renamed`). The value outlives the pod.
     last_pod : Pod or None
-        One of the pods that it had last, which names its Workload of Kueue; kept when all are gone.
+        A recent pod, which identifies the Kueue Workload after all pods are gone.
     invalid : bool
-        Whether it is rejected for a contradiction, or an object that does not exist: that can be mended.
+        Whether the gang was rejected for an inconsistent spec or a missing object, which the user can fix.
     lacks : bool
-        Whether it waits for a pod or a claim: one that it had, or any once it runs.
+        Whether the gang waits for a pod or claim that it had before, or for any pod or claim once it runs.
     ranked : tuple of str
-        UIDs of the pods by rank, as in the machine's holding: a plan may not be written yet.
+        Pod UIDs in the order of the decision machine's grants. Their plan may not be written yet.
     complete_at : float or None
-        When all its pods and claims were there first; seconds since 1970.
+        The Unix time at which all pods and claims first existed.
     ran_together : frozenset of str
-        Its pods, by UID, when all that were released last had their nodes.
+        UIDs of the bound pods at the last time that all ungated pods were bound.
     lacks_nodes_since : float or None
-        Since when it waits for room that more nodes would give.
+        Since when the gang has waited for capacity that more nodes would provide.
     unwritten : bool
-        Whether devices that the machine chose for new pods could not be written: they are asked for again.
+        Whether the devices chosen for new pods could not be written, and must be requested again.
     task : Task or None
-        Writes its plan.
+        The task that writes the plan.
     given_up : frozenset of str
-        UIDs of the pods whose devices another gang has got, while the others run on.
+        UIDs of pods that were preempted while the rest of the gang keeps running.
     owners : Owners
-        Those for whose pods it has its devices; kept when they are gone.
+        The owners of the pods that hold the devices. The value outlives the owners.
     nodeless : frozenset of str
-        UIDs of the pods that it has lost with their nodes, and that may come back with these.
+        UIDs of pods whose nodes were removed, and that may return with those nodes.
     """
 
     workload: observed_gangs.ObservedGang
@@ -214,59 +216,53 @@ class TrackedGang:
 
     @property
     def key(self) -> str:
-        """Return the name of the model's gang."""
+        """Return the gang's unique key, which is also its name in the decision machine."""
         return self.workload.identity.key
 
     @property
     def uids(self) -> tuple[str, ...]:
-        """Return the UIDs of its pods by rank."""
+        """Return the UIDs of the gang's pods in rank order."""
         return tuple(member.pod.uid for member in self.workload.members)
 
     @property
     def pods(self) -> list[Pod]:
-        """Return its pods by rank."""
+        """Return the gang's pods in rank order."""
         return [member.pod for member in self.workload.members]
 
     @property
     def planned_pods(self) -> tuple[plans.PlannedPod, ...]:
-        """Return the pods of its plan; none without one."""
         return self.plan.pods if self.plan else ()
 
     @property
     def planned(self) -> set[str]:
-        """Return their UIDs."""
+        """Return the UIDs of the pods in the gang's plan."""
         return {pod.uid for pod in self.planned_pods}
 
     @property
     def settled(self) -> bool:
-        """Return whether nothing is being written."""
+        """Return whether no write of the gang's plan is in progress."""
         return self.task is None or self.task.done()
 
     @property
     def bare(self) -> bool:
-        """Return whether no controller makes its pods anew."""
+        """Return whether any pod has no controller that would recreate it."""
         return any(not member.pod.owner.uid for member in self.workload.members)
 
     @property
     def left(self) -> bool:
-        """Return whether it was evicted for good: its pods go, and no other ones come by themselves."""
-        if self.evicted_at is None:  # by a leader before, of whose plan only the marks on the pods tell
+        """Return whether the gang was evicted permanently, because no controller recreates its pods."""
+        if self.evicted_at is None:  # an eviction by a previous leader shows only in the pods' conditions
             return self.plan is None and self.bare and all(member.pod.evicted for member in self.workload.members)
-        ranked = set(self.ranked)  # a driver, or a pod that had no devices yet, has only the mark
+        ranked = set(self.ranked)  # a driver pod, or a pod without devices yet, has only the condition
         return self.bare and all(member.pod.uid in ranked or member.pod.evicted for member in self.workload.members)
 
     @property
     def has_old_pods(self) -> bool:
-        """Return whether it was evicted, and still has a pod of its last plan."""
+        """Return whether the gang was evicted and a pod of its last plan still exists."""
         return self.evicted_at is not None and not set(self.uids).isdisjoint(self.ranked)
 
     def check(self) -> None:
-        """Compare the fields with the state.
-
-        Raises
-        ------
-        IllegalState
-        """
+        """Raise `IllegalState` if the gang's fields are inconsistent with its `state`."""
         planned, placed = self.plan is not None, self.placement is not None
         legal = {
             "a plan stands if and only if the gang is written or runs": planned == (self.state in PLANNED),
@@ -280,7 +276,7 @@ class TrackedGang:
             raise IllegalState(f"gang {self.key} is {self.state.value}: {'; '.join(broken)}")
 
     def enter(self, kind: type[AnyPhase]) -> AnyPhase:
-        """Be in a phase, and return it. Its timers run on if the gang is in it already."""
+        """Switch to the phase `kind` and return it. If the gang is already in that phase, its timers keep running."""
         before = self.phase
         if isinstance(before, kind):
             return before
@@ -289,12 +285,12 @@ class TrackedGang:
             phase.incomplete_since = before.incomplete_since
         return phase
 
-    # What the cluster shows.
+    # Observations of the cluster.
 
     def see(self, workload: observed_gangs.ObservedGang) -> None:
-        """Take what the gang is now; one that was rejected begins anew when it is mended, changes or loses a pod.
+        """Store the newly observed workload. A rejected gang is reset to `NEW` if it was fixed, changed or lost a pod.
 
-        What was said of pods that are all gone is said again of the next ones.
+        If all pods were replaced, the last message is cleared so that the new pods get it too.
         """
         self._take(workload)
         self.phase.observe(workload)
@@ -319,10 +315,10 @@ class TrackedGang:
             self.reopen()
 
     def has_recreated_owner(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether an owner was deleted and made again since it was last seen.
+        """Return whether an owner of the gang was deleted and recreated since the last observation.
 
-        A gang that waits has none while it keeps a pod, while Kueue has asked for it, or after an eviction: its operator may
-        make the owners anew then.
+        This is False for a waiting gang that still has one of its pods, has had a Kueue reservation, or was evicted.
+        Its operator may legitimately recreate the owners then.
         """
         if self.plan is None:
             staying = {member.pod.uid for member in workload.members if not member.pod.deleting}
@@ -331,39 +327,39 @@ class TrackedGang:
         return recreated_owners.differ(self.owners, recreated_owners.owners(workload))
 
     def runs_in(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether a pod that has devices of this gang stays, as a member of what is seen."""
+        """Return whether `workload` contains a live, non-terminating pod that holds devices of this gang."""
         staying = {member.pod.uid for member in workload.members if not (member.pod.gone or member.pod.deleting)}
         return not staying.isdisjoint(self.ranked)
 
     @contextlib.contextmanager
     def seen_as(self, part: observed_gangs.ObservedGang) -> Iterator[None]:
-        """Be only a part of the gang for the time of a decision."""
+        """Replace the gang's workload with the subset `part` for the duration of the context."""
         whole = self.workload
         self._take(part)
         if isinstance(self.phase, gang_phases.Invalid) and not part.problem:
-            self.phase.since = None  # what the other pods name gets its time to appear anew
+            self.phase.since = None  # restart the wait for the objects that the other pods refer to
         try:
             yield
         finally:
             self._take(whole)
 
     def regained(self) -> bool:
-        """All pods and claims are there; return whether it waited for one."""
+        """Record that all pods and claims exist, and return whether any was missing before."""
         lacked, self.lacks = self.lacks, False
         self.status.growth = ""
         return lacked
 
     def reserved_by(self, workload_uid: str) -> None:
-        """Keep devices for a Workload of Kueue whose pods do not exist yet."""
+        """Mark the gang as a reservation for a Kueue Workload whose pods do not exist yet."""
         self.reserver = self.promised = workload_uid
 
     def end_reservation(self) -> str:
-        """Be a gang like any other; return the UID of the Workload for which devices were kept, "" for none."""
+        """Clear the gang's Kueue reservation, and return the UID of its Workload, or "" if it had none."""
         reserver, self.reserver = self.reserver, ""
         return reserver
 
     def runs(self) -> None:
-        """All released pods have their nodes: later ones join work that is under way."""
+        """Record that all ungated pods are bound, so that later pods count as joining a running gang."""
         self.binding = None
         self.ran_together = frozenset(member.pod.uid for member in self.workload.members if member.pod.node)
 
@@ -373,10 +369,10 @@ class TrackedGang:
         staying = (member.pod for member in self.workload.members if not (member.pod.gone or member.pod.deleting))
         return any(pod.has_devices and pod.uid in self.ran_together for pod in staying)
 
-    # What the machine decided.
+    # Decisions of the decision machine.
 
     def placed(self, placement: placements.Placement, decision: int, because: str) -> None:
-        """Take the devices that the machine chose. They are reserved until a plan is written."""
+        """Store the placement that the decision machine chose. A gang without a plan becomes `RESERVED`."""
         self.placement = placement
         self.decision = decision
         self.because = because
@@ -387,80 +383,78 @@ class TrackedGang:
             self.state = State.RESERVED
 
     def waits(self) -> None:
-        """Hold nothing and wait; a gang with a plan keeps what it has while it waits for more."""
+        """Drop the placement and switch to `WAITING`. A gang that has a plan is left unchanged."""
         if self.plan is None:
             self.placement = None
             self.state = State.WAITING
             self.invalid = False
 
     def refused(self, lacks_nodes: bool, now: float) -> None:
-        """Take note of whether it waits for nodes, or for something else."""
+        """Start the `lacks_nodes_since` timer if the gang waits for more nodes, and clear it otherwise."""
         if not lacks_nodes:
             self.lacks_nodes_since = None
         elif self.lacks_nodes_since is None:
             self.lacks_nodes_since = now
 
     def rejected(self, invalid: bool = False) -> None:
-        """Never start, unless the gang or the fleet changes."""
+        """Drop the placement and switch to `REJECTED`, which lasts until the gang or the cluster changes."""
         self.placement = None
         self.state = State.REJECTED
         self.invalid = invalid
 
     def reopen(self) -> None:
-        """Be submitted again."""
+        """Drop the placement and reset the gang to `NEW`, so that it is submitted again."""
         self.placement = None
         self.state = State.NEW
         self.invalid = False
 
     def evicted(self, now: float) -> plans.Plan | None:
-        """Wait for pods that the owner recreates; return the plan that was in force."""
+        """Record an eviction: drop the plan, switch to `WAITING`, and return the dropped plan."""
         plan = self.drop_plan()
         self.evicted_at = now
         self.waits()
         return plan
 
     def shrinks(self, uids: frozenset[str], unwritten: bool) -> None:
-        """Give up some pods; `unwritten` if the devices of others that stay have still to be written."""
+        """Record that the pods `uids` were preempted. `unwritten` means that devices of remaining pods are not written yet."""
         self.given_up = self.given_up & set(self.uids) | uids
         self.unwritten = unwritten
 
     def sheds(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether pods that it has given up still look as if they stayed."""
+        """Return whether `workload` still shows an individually preempted pod as not terminating."""
         members = (member.pod for member in workload.members) if self.given_up else ()
         return any(pod.uid in self.given_up and not (pod.deleting or pod.gone) for pod in members)
 
-    # What was written.
+    # Writes to the API server.
 
     def writes(self, plan: plans.Plan) -> None:
-        """Have a plan in force from now on; it is being written."""
+        """Make `plan` the current plan and switch to `WRITING`."""
         self._plan(plan, State.WRITING)
         self.evicted_at = None
 
     def keeps(self, plan: plans.Plan) -> None:
-        """Have a plan in force that needs no write: no pod is new in it."""
+        """Make `plan` the current plan without a write, because it contains no new pods."""
         self._plan(plan, self.state if self.state in PLANNED else State.RUNNING)
         self.evicted_at = None
 
     def released(self, now: float) -> None:
-        """All pods were released."""
+        """Record that all pods were ungated: switch to `RUNNING` and start the binding timer."""
         self.state = State.RUNNING
         self.failures = 0
         self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
 
     def write_failed(self, stands: plans.Plan | None, now: float, begun: bool = False) -> None:
-        """A write failed; `stands` is what still is in force, `begun` whether that is the plan that was not written whole."""
+        """Count a failed write and make `stands` the current plan. `begun` means that `stands` is the partly written plan."""
         self.failures += 1
         if begun:
             self.plan = stands
             self.state = State.WRITING
-            self.binding = self.binding or gang_phases.Binding(
-                now
-            )  # from then on `bindings` bounds how long it may take
+            self.binding = self.binding or gang_phases.Binding(now)  # from now on the binding timeout applies
         else:
             self._falls_back(stands)
 
     def takes_back(self, stands: plans.Plan | None) -> None:
-        """Have a plan in force no more of which nothing was written; `stands` is the one before."""
+        """Discard a plan whose write never began, and fall back to the previous plan `stands`."""
         self.task = None
         self._falls_back(stands)
 
@@ -474,21 +468,19 @@ class TrackedGang:
             self.unwritten = True
 
     def stays(self, uids: tuple[str, ...], retry: bool = False) -> tuple[int, ...]:
-        """Return for each pod the rank whose devices it has in the machine's holding, -1 for none.
+        """Return for each pod in `uids` the index of its current grant in the decision machine, or -1 if it has none.
 
-        Parameters
-        ----------
-        retry : bool
-            Pods whose devices could not be written have none.
+        With `retry`, pods whose devices could not be written count as having none.
         """
         written = self.planned if retry and self.plan else set(self.ranked)
         ranks = {uid: rank for rank, uid in enumerate(self.ranked) if uid in written}
         return tuple(ranks.get(uid, -1) for uid in uids)
 
     def busy(self, uids: tuple[str, ...], alive: Container[str], retry: bool = False) -> tuple[int, ...]:
-        """Return the ranks in the machine's holding whose devices an ending pod still has.
+        """Return the indices of the gang's grants whose devices a terminating pod still occupies.
 
-        Those are devices of pods that are no members any more and still run, and with `retry` those that could not be written.
+        These are the grants of pods that are `alive` but no longer in `uids`, and with `retry` the grants that could
+        not be written.
         """
         written = self.planned
         return tuple(
@@ -498,12 +490,12 @@ class TrackedGang:
         )
 
     def count_ranked(self, workload: observed_gangs.ObservedGang) -> int:
-        """Return how many members of what is seen have ranks in the machine's holding."""
+        """Count the members of `workload` that already have a grant in the decision machine."""
         ranked = set(self.ranked)
         return sum(member.pod.uid in ranked for member in workload.members)
 
     def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
-        """Return the grants that are kept for pods which its owner has still to make."""
+        """Return the grants that are reserved for pods which the owner has not created yet."""
         grants = self.placement.grants if self.placement is not None and not self.reserver else ()
         if self.plan is None:
             return () if self.workload.complete else grants
@@ -511,7 +503,7 @@ class TrackedGang:
         return tuple(lost) if self.lacks else ()
 
     def adopted(self, plan: plans.Plan, now: float, gated: bool) -> None:
-        """Take over what an earlier leader, or kube-scheduler, wrote; `gated` if a pod was not released yet."""
+        """Take over a plan that a previous leader or kube-scheduler wrote. `gated` means that some pod is still gated."""
         self._plan(plan, State.WRITING if gated else State.RUNNING)
         self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
         members = [member.pod for member in self.workload.members if not member.pod.gone]
@@ -519,22 +511,22 @@ class TrackedGang:
         self.ran_together |= {pod.uid for pod in members if pod.started and (not came or pod.started < came)}
 
     def recognised(self, plan: plans.Plan, placement: placements.Placement | None, gated: bool) -> None:
-        """Be shown by a replica that does not lead: it has no times of the gang."""
+        """Set the plan and placement for display on a non-leader replica, without starting any timers."""
         self._plan(plan, State.WRITING if gated else State.RUNNING)
         self.placement = placement
 
     def drop_plan(self) -> plans.Plan | None:
-        """Have no plan in force any more, and return the last one."""
+        """Clear the current plan and return it. A gang that had a plan is reset to `NEW`."""
         plan, self.plan = self.plan, None
         self.binding = None
         if self.state in PLANNED:
             self.reopen()
         return plan
 
-    # What was reported.
+    # Reporting.
 
     def set_message(self, text: str, about: MessageFacts = NO_FACTS) -> bool:
-        """Take the last message, "" if none holds any more; return whether it is another one than before."""
+        """Store the gang's latest status message ("" to clear it), and return whether it changed."""
         changed = self.status.message != text
         if changed:
             self.status.message, self.status.message_pods, self.status.tracks_startup = (
@@ -546,19 +538,19 @@ class TrackedGang:
         return changed
 
     def has_unreported_waiters(self) -> bool:
-        """Return whether pods wait beside its plan, and all of them were made since it last got such an Event."""
+        """Return whether a running gang has unplaced pods, all of which were created after its last Event about waiting."""
         waiting = set(self.uids).difference(self.ranked)
         return self.plan is not None and bool(waiting) and waiting.isdisjoint(self.status.wait_event_pods)
 
     def announce(self) -> bool:
-        """All pods of the plan were released; return whether one of them is new since the last Event about that."""
+        """Mark the start of all planned pods as announced, and return whether any is new, so that an Event is needed."""
         before = self.status.announced
         self.status.announced = frozenset(self.planned)
-        self.status.wait_event_pods = self.status.announced  # the latest Event says nothing of pods that still wait
+        self.status.wait_event_pods = self.status.announced  # the latest Event does not cover pods that still wait
         return not self.status.announced <= before
 
     def gets_record(self, grows: bool = False) -> bool:
-        """Return whether the gang has a GangPlacement from now on: a single pod has one only if its gang `grows`."""
+        """Decide and return whether the gang has a GangPlacement. A standalone pod gets one only if its gang `grows`."""
         self.status.recorded |= grows or not self.lone
         return self.status.recorded
 

@@ -1,4 +1,4 @@
-"""Steps that several phases share: into and out of the queue, and to and from a plan."""
+"""Steps that several phases share: queueing and dequeueing a gang, and writing and dropping its plan."""
 
 import math
 from dataclasses import replace
@@ -16,14 +16,14 @@ from scheduler.workloads import plans
 from scheduler.workloads.observed_gangs import ObservedGang
 
 RETRY_S = 2.0
-"""Gangs that could not grow or be written ask again after this, doubled with each failure up to `RETRY_MAX_S`."""
+"""The initial back-off after a gang failed to grow or to be written. It doubles with each failure, up to `RETRY_MAX_S`."""
 
 RETRY_MAX_S = 64.0
 RETRY = backoffs.Backoff(RETRY_S, RETRY_MAX_S)
 
 
 def track(ctx: Context, workload: ObservedGang) -> Step[TrackedGang]:
-    """Return a gang as it is tracked, from now on if it was not."""
+    """Return the tracked gang for a workload, and start tracking it if it is new."""
     gang, new = ctx.registry.track(workload)
     if new:
         yield Do(Task.START_TRACKING, gang)
@@ -31,7 +31,10 @@ def track(ctx: Context, workload: ObservedGang) -> Step[TrackedGang]:
 
 
 def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "") -> Step[None]:
-    """Queue a gang in its place. Its deadline counts from when it got that, and it has waited since its pods exist."""
+    """Submit a gang to the decision machine at its queue position, with credit for the time that it has already waited.
+
+    Its deadline counts from when it got the position, and its wait from when its pods were created.
+    """
     assert workload.gang is not None
     key = workload.identity.key
     resumes = ctx.machine.config.mode == "quick" and ctx.places.since_s(key) < math.inf
@@ -46,7 +49,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
 
 
 def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None:
-    """Return the run time that sets the deadline of a gang which takes its place; None where the queue does not ask."""
+    """Return the expected run time that determines a gang's queue deadline, or None unless the queue mode is `quick`."""
     if ctx.machine.config.mode != "quick" or workload.gang is None:
         return None
     ctx.places.meet(workload, now)
@@ -55,7 +58,10 @@ def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None
 
 
 def _lacks_its_nodes(ctx: Context, key: str) -> bool:
-    """Return whether a gang came past its deadline: nodes are reserved only in the pass after its refusal."""
+    """Return whether a gang was submitted past its starvation deadline, lacks capacity, and has no nodes reserved yet.
+
+    Nodes are reserved only in the scheduling pass after a refusal.
+    """
     machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
     if entry is None or machine.config.mode == "fifo" or not reserved_quotas.is_past_deadline(machine, entry):
         return False
@@ -63,18 +69,18 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
 
 
 def is_withdrawable(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether the machine knows a gang that has no plan, and that Kueue has not asked for."""
+    """Return whether the gang is in the decision machine but has neither a plan nor a Kueue reservation."""
     return gang.plan is None and not gang.reserver and ctx.machine.knows(gang.key)
 
 
 def withdraw(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Have the machine forget a gang without a plan, which may then be submitted or adopted anew."""
+    """Remove an unplanned gang from the decision machine and reset it, so that it can be submitted or adopted again."""
     gang.reopen()
     yield from cancel(ctx, gang)
 
 
 def cancel(ctx: Context, gang: TrackedGang) -> Step[None]:
-    """Have the machine forget a gang, and free its capacity."""
+    """Remove a gang from the decision machine, which frees its capacity."""
     yield Decide(events.GangCancelled(gang.key))
     ctx.room_appeared = True
 
@@ -103,7 +109,7 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def after_failed_write(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[None]:
-    """Have a gang placed again, or retry later where some of its pods run: these keep their devices."""
+    """Report a failed write and requeue the gang. If some pods already run, they keep their devices and it retries later."""
     if gang.plan is None:
         yield Decide(events.BindFailed(gang.key, problem))
     else:
@@ -112,12 +118,15 @@ def after_failed_write(ctx: Context, gang: TrackedGang, problem: str, now: float
 
 
 def retry_later(gang: TrackedGang, now: float) -> Postpone:
-    """Return a pause that doubles with each failure."""
+    """Return the action that postpones a gang with exponential back-off."""
     return Postpone(gang, now + RETRY.pause_s(gang.failures + 1))
 
 
 def place_again(ctx: Context, gang: TrackedGang, now: float, yielding: tuple[str, ...] = ()) -> Step[None]:
-    """Have those pods placed anew whose devices are still waited for; `yielding` gangs without pods give up theirs."""
+    """Cancel a write that still waits for its devices, and place those pods again.
+
+    The `yielding` gangs, which have no pods on their devices yet, give up their reservations.
+    """
     yield from cancel_unbegun_write(ctx, gang)
     if gang.plan is None:
         yield Decide(events.Reconsidered(gang.key, yielding))
@@ -138,13 +147,13 @@ def cancel_unbegun_write(ctx: Context, gang: TrackedGang) -> Step[None]:
 
 
 def drop_plan(ctx: Context, gang: TrackedGang) -> Step[None]:
-    """Have no plan of a gang in force: what its claims still hold is foreign from the next count on."""
+    """Drop the gang's plan. Devices that its claims still hold count as foreign usage from the next update on."""
     if (plan := gang.drop_plan()) is not None:
         yield UnindexPlan(plan)
 
 
 def narrow_plan(gang: TrackedGang, before: plans.Plan, left: tuple[str, ...]) -> Step[None]:
-    """Have a plan in force for some of its pods only, given by rank."""
+    """Restrict the plan `before` to the pods whose UIDs are in `left`, which is in rank order."""
     plan = replace(before, pods=tuple(pod for pod in before.pods if pod.uid in left))
     gang.keeps(plan)
     gang.ranked = left
@@ -155,7 +164,7 @@ def narrow_plan(gang: TrackedGang, before: plans.Plan, left: tuple[str, ...]) ->
 def hold_only(
     ctx: Context, gang: TrackedGang, part: ObservedGang | None, now: float, evicts: bool = False
 ) -> Step[bool]:
-    """Let a gang hold devices for a part of its pods only; return whether it does. With `evicts` it may preempt for that."""
+    """Resize a gang's allocation to exactly the pods in `part`, and return whether that worked. `evicts` allows preemption."""
     if part is None or part.gang is None:
         return False
     before = ctx.holding(gang)
@@ -165,6 +174,6 @@ def hold_only(
         if holding is None or holding.gang != part.gang:
             return False
         if before is not None and holding.decision != before.decision:
-            # Also where no plan can be written yet: else the same part is asked for without end.
+            # Do this even if no plan can be written yet, or the same part would be requested endlessly.
             gang.ranked = gang.uids
     return True

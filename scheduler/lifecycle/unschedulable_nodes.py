@@ -1,4 +1,4 @@
-"""Takes gangs off nodes that close before their pods are bound: cordoned, not ready, about to be removed, or filled by others."""
+"""Moves gangs off nodes that become unusable before the pods are bound: cordoned, not ready, being removed, or full."""
 
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
@@ -21,7 +21,7 @@ from scheduler.workloads import plans
 
 @dataclass(slots=True, eq=False)
 class UnschedulableNodes:
-    """Compares where gangs are to run with the nodes that take nothing new."""
+    """Checks the planned and reserved nodes of gangs against the nodes that have become unschedulable."""
 
     ctx: Context
     _compiled: fleet.Compiled | None = None
@@ -30,7 +30,7 @@ class UnschedulableNodes:
     _crowded: dict[str, frozenset[str]] = field(default_factory=dict)
 
     def step(self, now: float) -> Step[None]:
-        """Look at the gangs whose pods are not bound, if other nodes or devices are closed than before."""
+        """Place again or requeue the gangs with unbound pods that are affected by changes to nodes or devices."""
         yield from self._update_crowded(now)
         if self.ctx.compiled is self._compiled:
             return
@@ -48,7 +48,7 @@ class UnschedulableNodes:
         changed = {node for node, _ in closed.items() ^ self._closed.items()}
         self._closed = closed
         self.ctx.known.gangs.announce(subscriptions.UNSCHEDULABLE_NODES)
-        self.ctx.registry.fleet_changed()  # what a rejected gang was advised depends on which nodes answer
+        self.ctx.registry.fleet_changed()  # the advice for rejected gangs depends on which nodes are Ready
         for gang in list(self.ctx.registry.gangs.values()):
             if gang.binding is not None or _starts_on(gang, changed):
                 yield Requeue(gang)
@@ -57,9 +57,10 @@ class UnschedulableNodes:
                 yield Decide(events.BindFailed(gang.key), Cause.of("ReservedNodeClosed", node=node, state=closed[node]))
 
     def _update_crowded(self, now: float) -> Step[None]:
-        """Place those gangs again whose room on a node other pods have taken while their devices are waited for.
+        """Place gangs again if other pods took their node capacity while they waited for their devices.
 
-        kube-scheduler keeps no room for a pod with a gate. Released, such a pod would hold its devices and never be bound.
+        kube-scheduler reserves nothing for a gated pod. Once ungated, such a pod would hold its devices and never be
+        bound.
         """
         unbegun, before, self._crowded = self.ctx.writes.unbegun, self._crowded, {}
         for gang in list(self.ctx.registry.gangs.values()) if unbegun and self.ctx.machine.foreign.short else ():
@@ -69,7 +70,7 @@ class UnschedulableNodes:
                     yield from transitions.place_again(self.ctx, gang, now)
 
     def _crowding(self, gang: TrackedGang) -> frozenset[str]:
-        """Return the pods that leave too little for those of a gang which are not released yet."""
+        """Return the holder names of the foreign pods that use node capacity which the gang's still gated pods need."""
         holding, machine = self.ctx.holding(gang), self.ctx.machine
         if holding is None:
             return frozenset()
@@ -81,12 +82,12 @@ class UnschedulableNodes:
         return frozenset().union(*each)
 
     def _is_other(self, holder: str) -> bool:
-        """Return whether a holder is a pod that asks for no devices of ours; one that does may be a victim."""
+        """Return whether `holder` is a pod that requests none of Muster's devices. Other pods may be preemption victims."""
         pod = self.ctx.known.pod_of(holder.rpartition("pod/")[2])
         return pod is not None and ownership.foreign(pod, self.ctx.known)
 
     def _shrunk(self, gang: TrackedGang) -> bool:
-        """Return whether the node of a pod that is not released yet has less CPU or memory than gangs were given there."""
+        """Return whether the planned node of a still gated pod now has less CPU or memory than is allocated on it."""
         holding, free = self.ctx.holding(gang), self.ctx.machine.snapshot
         nodes = {pod.node for pod in self._fresh(gang)}
         return holding is not None and any(
@@ -102,7 +103,7 @@ class UnschedulableNodes:
         return [pod for pod in gang.plan.pods if pod.uid not in written] if gang.plan else []
 
     def _update_absent(self) -> Step[None]:
-        """Look at the gangs on nodes whose objects were deleted, or have come back: their status says so."""
+        """Requeue the gangs whose Node objects were deleted or have returned, so that their status is updated."""
         before, self._absent = self._absent, frozenset(self.ctx.known.live.absent())
         changed = before ^ self._absent
         for gang in self.ctx.registry.gangs.values() if changed else ():
@@ -110,7 +111,7 @@ class UnschedulableNodes:
                 yield Requeue(gang)
 
     def _lost(self, gang: TrackedGang) -> str:
-        """Return a closed node on which devices are kept for a gang, "" for none."""
+        """Return an unschedulable node on which the gang has reserved devices, or ""."""
         compiled, held = self.ctx.compiled, self.ctx.machine.held
         if gang.key not in held:
             return ""
@@ -120,7 +121,7 @@ class UnschedulableNodes:
         return next((name for name, pod in names if compiled.closes(name, pod)), "")
 
     def _unsuited(self, gang: TrackedGang) -> set[str]:
-        """Return the nodes of a gang that take none of its pods any more: by their labels, or by a taint that others tolerate."""
+        """Return the gang's assigned nodes whose labels or taints no longer admit any of its pods."""
         holding, topology = self.ctx.holding(gang), self.ctx.compiled.topology
         if holding is None:
             return set()
@@ -128,7 +129,7 @@ class UnschedulableNodes:
         return {topology.nodes[grant.node].name for grant in holding.placement.grants if not suiting[grant.node]}
 
     def _spoilt(self, gang: TrackedGang) -> bool:
-        """Return whether a pod that is not released yet can't start any more on the node or the devices of its plan."""
+        """Return whether a still gated pod can no longer use its planned node or devices."""
         holding, fresh = self.ctx.holding(gang), self._fresh(gang)
         if holding is None:
             return False
@@ -141,10 +142,11 @@ class UnschedulableNodes:
         tainted = planned & {(node, device) for node, device, _ in self.ctx.compiled.tainted}
         tolerated = node_admission.Admission(tolerations=machine_state.tolerated_by_all(holding.gang))
         taints = (self.ctx.known.live.device_taints(*device) for device in tainted)
-        return not all(several and tolerated.tolerates(several) for several in taints)  # none: nobody may have it
+        # A device without listed taints is unusable for every pod.
+        return not all(several and tolerated.tolerates(several) for several in taints)
 
 
 def _starts_on(gang: TrackedGang, nodes: Container[str]) -> bool:
-    """Return whether a pod of a gang is bound to one of some nodes and has not started: it needs the driver there."""
+    """Return whether a pod of the gang is bound to one of `nodes` and has not started, so it still needs the driver."""
     there = (member.pod for member in gang.workload.members if member.pod.node in nodes)
     return any(pod.phase == "Pending" or pod.unprepared for pod in there)

@@ -1,6 +1,7 @@
-"""The holds, in the order in which they apply. Each may make a gang wait, or change what it asks for.
+"""The ordered list of holds. A hold is a check before queueing that can make a gang wait or change its request.
 
-A hold sees the gang as those before it have left it. One that makes it wait makes it incomplete, so most later ones pass.
+Each hold receives the result of the previous ones. A hold that makes the gang wait marks it incomplete, so most later
+holds skip it.
 """
 
 from collections.abc import Callable
@@ -33,7 +34,7 @@ def hold_until_devices_are_distinct(
 
 
 def _before_start(hold: Hold) -> Hold:
-    """Return a hold that only applies to a complete gang without a plan, of which no pod has a node."""
+    """Wrap a hold so that it applies only to a complete gang that has no plan and no pod assigned to a node."""
 
     def guarded(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
         if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
@@ -63,7 +64,7 @@ HOLDS: tuple[Hold, ...] = (
 
 
 def apply(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Step[ObservedGang]:
-    """Return a gang as it is to be planned."""
+    """Apply all holds in order, schedule their rechecks, and return the possibly modified gang."""
     for hold in HOLDS:
         if verdict := hold(ctx, gang, workload, now):
             workload = verdict.workload

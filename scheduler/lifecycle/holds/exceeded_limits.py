@@ -1,4 +1,4 @@
-"""Keeps a job from starting again that was evicted at its time limit: its controller would recreate the pods for ever."""
+"""Prevents a job from restarting after eviction at its time limit. Its controller would recreate the pods forever."""
 
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
@@ -9,16 +9,17 @@ from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
 AGAIN_S = 30.0
-"""A longer limit of its tenant wakes no gang."""
+"""The recheck interval for a held gang. Raising a tenant's time limit does not trigger a reconciliation."""
 
 REMEMBERED = 10_000
-"""Nothing says when the owner of a gang without pods is deleted, so the oldest entries are dropped."""
+"""The maximum size of `Context.exceeded`. Owners of gangs without pods vanish unnoticed, so the oldest entries are dropped."""
 
 
 def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
-    """Remember that a gang has reached its limit, unless it is a service or has no owner that would recreate it."""
+    """Record that a gang has reached its time limit, unless it is a serving workload or no controller would recreate it."""
     owner = gang.workload.owner
-    serves = ran.serves or operators.of(gang.workload.identity).serves  # a gang that was adopted in part does not say
+    # `ran.serves` is not set for a partially adopted gang.
+    serves = ran.serves or operators.of(gang.workload.identity).serves
     if owner.uid and owner.kind != "Pod" and not gang.bare and not serves:
         ctx.exceeded[gang.key] = owner.uid, ctx.machine.limits(ran).limit_s
         if len(ctx.exceeded) > REMEMBERED:
@@ -26,7 +27,7 @@ def note(ctx: Context, gang: TrackedGang, ran: gangs.Gang) -> None:
 
 
 def hold_until_limit_is_raised(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold such a gang until its owner is recreated or its limit is longer."""
+    """Hold a gang that was evicted at its time limit until its owner is recreated or the limit is raised."""
     if gang.key not in ctx.exceeded or workload.gang is None:
         return None
     owner, limit_s = ctx.exceeded[gang.key]

@@ -1,4 +1,4 @@
-"""Takes the gate off members without devices, such as a launcher, when their gang has room or can't do without them."""
+"""Ungates members without devices, such as an MPI launcher, once their gang has capacity or needs them to run first."""
 
 from scheduler.lifecycle import patience
 from scheduler.lifecycle.actions import Condition, SetCondition, Step, Ungate, WakeAt
@@ -11,19 +11,19 @@ from scheduler.workloads import observed_gangs, operators, well_known
 from scheduler.workloads.observed_gangs import ObservedGang
 
 MOST_AVOIDED = 256
-"""Nodes that a member is asked to keep off: each is a term of its spec."""
+"""The maximum number of nodes that a member is steered away from. Each node adds a term to the pod's spec."""
 
 KUEUE_GATES = frozenset({well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOLOGY_GATE})
-"""Kueue takes these off whether or not other pods of the gang run. Of other gates that is not known."""
+"""Gates that Kueue removes whether or not other pods of the gang run. Other gates give no such guarantee."""
 
 
 def is_gated(pod: pods.Pod) -> bool:
-    """Return whether a pod waits for its gang, and needs no plan of its own."""
+    """Return whether a live pod has Muster's gate and requests no devices, so that it needs no plan."""
     return names.GATE in pod.gates and not (pod.has_devices or pod.gone)
 
 
 def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[None]:
-    """Let the members without devices of a gang go to kube-scheduler, unless they would only wait for the others."""
+    """Ungate a gang's members that request no devices, unless they would only sit idle until the rest is placed."""
     living = [pod for pod in ctx.members(identity.key) if not (pod.gone or pod.deleting)]
     gated = list(filter(is_gated, living))
     if not gated:
@@ -33,7 +33,7 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
         workload = gang.workload if gang is not None and gang.workload.members else None
         if workload is not None and _can_wait(workload) and not _needs_them_first(workload):
             return
-        # A driver may be the one that makes the other pods, as in Spark: it waits only while they are still coming.
+        # This member may create the other pods, as a Spark driver does, so it waits only while new pods still arrive.
         left_s = ctx.seconds_until(pods.newest_created(living), patience.BEHIND_S)
         if left_s > 0 and _is_forming(ctx, identity, workload, living):
             yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
@@ -73,7 +73,7 @@ def _ungate_unless_it_preempts(ctx: Context, key: str, member: pods.Pod, now: fl
 
 
 def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
-    """Return the nodes that are kept for a gang, and on which a member would take the CPU or memory of the others."""
+    """Return the nodes reserved for gang `key` that lack spare CPU or memory for `member` besides the reserved pods."""
     if key not in ctx.machine.held:
         return ()
     room = ctx.machine.snapshot
@@ -83,7 +83,11 @@ def _too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
 
 
 def _can_wait(workload: ObservedGang) -> bool:
-    """Return whether a gang is whole, or a group below its minimum whose pods with devices are made by somebody else."""
+    """Return whether members without devices can stay gated because the gang does not need them in order to form.
+
+    That is so if all its pods exist, or if it is a group below its minimum whose device pods are created by another
+    controller.
+    """
     if not (workload.missing or workload.problem) and any(KUEUE_GATES & {*each.pod.gates} for each in workload.members):
         return True
     others_made = operators.of(workload.identity).gates_members and any(
@@ -93,7 +97,7 @@ def _can_wait(workload: ObservedGang) -> bool:
 
 
 def _needs_them_first(workload: ObservedGang) -> bool:
-    """Return whether the places of pods with devices may follow from those of the others."""
+    """Return whether a device pod has required pod affinity, so that members without devices may have to be bound first."""
     return any(member.pod.has_required_affinity for member in workload.members)
 
 
@@ -103,7 +107,7 @@ def _is_forming(
     workload: ObservedGang | None,
     living: list[pods.Pod],
 ) -> bool:
-    """Return whether pods or claims of a gang are still to come."""
+    """Return whether some of the gang's pods or claims have not been created yet."""
     if workload is None:
         return ctx.view.misses_pods(identity, living)
     return not (workload.complete or workload.problem)

@@ -1,7 +1,8 @@
-"""Starts gangs together that reach the minimum of their group only together.
+"""Starts several gangs at once when they reach the minimum of their PodGroup only together.
 
-Each waits in the queue by itself. Its devices are kept, and not written, until enough of the others have theirs. Two groups
-that each kept a part would wait for each other for ever: only the first of them keeps devices for long.
+Each gang is queued separately. Its devices are reserved, but no plan is written until enough of the other gangs have
+devices too. Two groups with partial reservations could deadlock, so only the first in `GroupOrder` keeps its
+reservation for long.
 """
 
 from collections import Counter
@@ -22,7 +23,7 @@ from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
 PAUSE_S = 60.0
-"""A gang that has left its devices to another group asks again after this: its own group may fit beside that one by then."""
+"""How long a gang stays out of the queue after yielding its devices to another group. Both groups may fit by then."""
 
 
 def hold_until_group_minimum(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
@@ -36,7 +37,7 @@ def hold_until_group_minimum(ctx: Context, gang: TrackedGang, workload: Observed
     others = [pod for pod in beside if not pod.deleting]
     if share.others <= sum(_is_certain(ctx, pod) for pod in others) or _is_hopeless(ctx, workload.gang):
         return None
-    # Nothing wakes it when another gang gets devices, or gives back those that were reserved for it.
+    # Poll, because no event triggers a reconciliation when another gang gains or loses its reservation.
     return replace(_verdict(ctx, gang, workload, others, now), recheck_at=now + patience.BEHIND_S)
 
 
@@ -59,18 +60,21 @@ def _verdict(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: li
 
 
 def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
-    """Return whether a gang is rejected whatever the others do: its status then says so, whichever is seen first."""
+    """Return whether the gang by itself can never fit its quota or the cluster.
+
+    Such a gang is not held, so its status reports the rejection whichever gang is reconciled first.
+    """
     refusal = ctx.machine.ledger.refusal(gang)
     return (refusal is not None and refusal.permanent) or ctx.machine.never(gang) is not None
 
 
 def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: int) -> Cause | None:
-    """Return what has to become larger for a gang and so many pods of other gangs, if that is known.
+    """Return a cause if the quota or the cluster is provably too small for `own` plus `needed` pods from `others`.
 
-    Otherwise a part of the group would keep its devices for ever.
+    Without this check, part of the group would keep its devices reserved forever.
     """
     asked = _asked(ctx, others)
-    needed -= len(others) - len(asked)  # nothing is known of those, so they cost nothing
+    needed -= len(others) - len(asked)  # pods with unknown requests are assumed to need nothing
     if needed <= 0 or own.minimum < own.size:
         return None
     least = sorted(asked, key=lambda each: each[0].gpus)[:needed]
@@ -85,7 +89,7 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
 
 
 def _asked(ctx: Context, others: list[pods.Pod]) -> list[tuple[requests.PodRequest, str]]:
-    """Return request and tenant of those of some pods whose gangs are known, and start whole."""
+    """Return the request and tenant of each pod in `others` whose gang is tracked and needs all its pods to start."""
     asked: list[tuple[requests.PodRequest, str]] = []
     present = {pod.uid for pod in others}
     for peer in dict.fromkeys(filter(None, (_gang_of(ctx, pod) for pod in others))):
@@ -97,33 +101,33 @@ def _asked(ctx: Context, others: list[pods.Pod]) -> list[tuple[requests.PodReque
 
 
 def _evicts_in_vain(ctx: Context, own: gangs.Gang, others: list[pods.Pod], lacks: int, now: float) -> bool:
-    """Return whether a group would still lack room if all gangs had left that may be evicted for one of its own."""
+    """Return whether preemption is futile, because the PodGroup would not fit even with all possible victims evicted."""
     waiting = [pod for pod in others if not _has_capacity(ctx, pod)]
     victims = _victims(ctx, own, waiting, now)
     if not victims:
         return False
-    # What the others ask for is known in a moment.
+    # Also wait for peers that have not been read yet. Their requests will be available shortly.
     return None in _peers(ctx, waiting) or _lacks_capacity(ctx, own, waiting, lacks, victims)
 
 
 def _takes_in_vain(ctx: Context, workload: ObservedGang, others: list[pods.Pod], lacks: int, now: float) -> bool:
-    """Return whether a gang would get devices only to leave them to a group before its own, and so again after each pause."""
+    """Return whether the gang would reserve devices only to yield them to a preceding PodGroup, after every pause."""
     own, machine = workload.gang, ctx.machine
     if own is None or own.name in machine.held or not _is_behind(ctx, workload, others):
         return False
     if not (machine.ledger.allows(own) and engine.fits(machine.open_to(own), own, machine.scoring, machine.tiers)):
-        return False  # in the queue it is told what it lacks
+        return False  # let it queue, so that its status reports what it lacks
     waiting = [pod for pod in others if not _has_capacity(ctx, pod)]
     return _lacks_capacity(ctx, own, waiting, lacks, _victims(ctx, own, waiting, now))
 
 
 def _peers(ctx: Context, waiting: list[pods.Pod]) -> list[gangs.Gang | None]:
-    """Return the gangs of some pods, None for those that are not known yet."""
+    """Return the distinct gangs of the `waiting` pods, with None for gangs that have not been read yet."""
     return [peer.workload.gang if peer else None for peer in dict.fromkeys(_gang_of(ctx, pod) for pod in waiting)]
 
 
 def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float) -> set[str]:
-    """Return who may be evicted for a gang, or for the gangs of some pods that wait with it."""
+    """Return the names of the gangs that `own`, or the gangs of the `waiting` pods, may preempt."""
     machine = ctx.machine
     if not (machine.config.preempt and own.preempts):
         return set()
@@ -134,7 +138,7 @@ def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float)
 
 
 def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lacks: int, victims: set[str]) -> bool:
-    """Return whether a gang and so many of some pods certainly do not fit together once some gangs have left."""
+    """Return whether `own` plus `lacks` of the `waiting` pods provably do not fit, even after `victims` are evicted."""
     machine = ctx.machine
     asked = sorted((request for request, _ in _asked(ctx, waiting)), key=lambda request: request.gpus)
     needed = lacks - (len(waiting) - len(asked))
@@ -147,7 +151,10 @@ def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lack
 
 
 def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: list[pods.Pod], now: float) -> bool:
-    """Return whether a gang leaves the room to one that has the minimum by itself, or to a group before its own."""
+    """Return whether the gang must yield its capacity, and start its pause if it yields to another PodGroup.
+
+    It yields to a peer that reaches the group's minimum alone, or to a group that comes earlier in `GroupOrder`.
+    """
     peers = filter(None, (_gang_of(ctx, pod) for pod in others if not _has_capacity(ctx, pod)))
     if any(each.workload.share is None and ctx.machine.knows(each.key) for each in peers):
         return True
@@ -159,22 +166,22 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
 
 
 def _is_behind(ctx: Context, workload: ObservedGang, others: list[pods.Pod]) -> bool:
-    """Return whether a group keeps devices that goes before that of a gang."""
+    """Return whether a higher-priority or older PodGroup holds a partial reservation."""
     ctx.group_holders = {key: turn for key, turn in ctx.group_holders.items() if key in ctx.machine.held}
     turn = _turn(workload, others)
     return any(other < turn and other[-1] != turn[-1] for other in ctx.group_holders.values())
 
 
 def _has_capacity(ctx: Context, pod: pods.Pod) -> bool:
-    """Return whether a pod of another gang counts for the minimum, also by devices that are only kept for it."""
+    """Return whether a peer's pod counts towards the group's minimum, which includes having devices merely reserved."""
     gang = _gang_of(ctx, pod)
     return _is_certain(ctx, pod) or (gang is not None and ctx.holding(gang) is not None)
 
 
 def _is_certain(ctx: Context, pod: pods.Pod) -> bool:
-    """Return whether a pod of another gang has its place, or nobody waits until it has."""
+    """Return whether a peer's pod need not be waited for, for example because it has a node or needs no devices."""
     identity = ctx.gang_of(pod)
-    # A gang of the group's other pods is whole only when the gangs beside it run, so nobody waits for it.
+    # The gang of the group's remaining pods is complete only once its peers run, so they must not wait for it.
     return bool(pod.place) or not pod.has_devices or identity is None or operators.of(identity).is_group
 
 
@@ -189,7 +196,7 @@ def _gang_of(ctx: Context, pod: pods.Pod) -> TrackedGang | None:
 
 
 def _sum(own: gangs.Gang, asked: list[requests.PodRequest]) -> gangs.Gang:
-    """Return pods as one gang without the rules of their own gangs."""
+    """Combine pod requests into one gang with the name and tenant of `own`, and without gang-level constraints."""
     counts = Counter(replace(request, caps=()) for request in asked)
     roles = (gangs.Role(f"part-{turn}", count, request) for turn, (request, count) in enumerate(counts.items()))
     return gangs.Gang(own.name, tuple(roles), own.tenant)

@@ -1,4 +1,8 @@
-"""Gangs whose priority stands on their group alone: kube-scheduler would evict their pods for a less important gang's master."""
+"""Protects gangs whose high priority is set only on their PodGroup.
+
+kube-scheduler sees only pod priorities, so it would preempt their pods for the CPU-only master of a lower-priority
+gang.
+"""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -15,16 +19,16 @@ from scheduler.snapshot import admissions
 
 
 class Held(NamedTuple):
-    """When to ask again about a member, and what it waits for."""
+    """The reason why a member stays gated, and when to check again."""
 
     recheck_at: float
     cause: Cause
 
 
 def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> Held | None:
-    """Hold a gated member without devices that has capacity only in the place of such a gang.
+    """Hold a gated member without devices if kube-scheduler would preempt a higher-priority gang to fit it.
 
-    The hold has to be asked again: no pod of its gang changes when there is capacity.
+    The caller must poll, because no pod of the gang changes when capacity is freed.
     """
     machine, fleet = ctx.machine, ctx.compiled.topology
     if names.GATE not in member.gates or not member.preempts or len(fleet.nodes) < len(ctx.known.store["nodes"]):
@@ -36,7 +40,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
         return None
     if ctx.known.awaits_labels(member.nodes):
         return Held(now + patience.LOOK_S, Cause.of("NodeLabelsPending", pod=member.name))
-    own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see what is only kept
+    own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see reservations
     leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.in_pods for each in exposed)
     usable = admissions.admitted(fleet, member.nodes).both & machine.snapshot.up
     if (usable & _has_room(machine, member, leaving, least)).any():
@@ -53,7 +57,10 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
 
 
 def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[str], least: int) -> admissions.Mask:
-    """Return the nodes with room for a member once some gangs have left, and all pods below a priority: these go first."""
+    """Return a mask of the nodes where `member` fits without the `leaving` gangs and all pods below priority `least`.
+
+    kube-scheduler preempts those pods first.
+    """
     foreign = machine.foreign
     gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.in_pods < least]
     gone = foreign.preemptible((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
@@ -65,9 +72,10 @@ def _has_room(machine: decision_machine.Machine, member: pods.Pod, leaving: set[
 def _victims(
     known: world.World, member: pods.Pod, name: str, leaving: set[str], theirs: set[str]
 ) -> Iterator[pods.Pod]:
-    """Yield the pods that kube-scheduler would evict from a node: it spares each that still fits, the most important first.
+    """Yield the pods that kube-scheduler would preempt on node `name` to fit `member`.
 
-    Among equals those of the gangs `theirs` are taken to come last.
+    It spares every pod that still fits, highest priority first. At equal priority, pods of the gangs in `theirs` are
+    assumed to be spared last.
     """
     node = known.live.node(name)
     there = [pod for pod in known.indexed.on_node(name) if not (pod.finished or pod.deleting)]

@@ -28,30 +28,31 @@ from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
 MOST_PEERS = 64
-"""Pods for which the first one looks for room at most."""
+"""The maximum number of peers considered when choosing a domain for the first pod."""
 
 VOLUME_OF = "the volume of pod "
-"""Begins the `Requirement.passing` of a first pod that keeps to the volumes of its peers."""
+"""The prefix of `Requirement.passing` for a first pod that is confined to the domains of its peers' volumes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tie:
-    """What keeps pods together: one domain of a level, or some nodes; nothing by default."""
+    """A co-location constraint: one domain of `level`, or the listed `nodes`. The default is no constraint."""
 
     level: str = ""
     nodes: tuple[str, ...] = ()
 
     def applied(self, gang: gangs.Gang) -> gangs.Gang:
-        """Return a gang that keeps to it."""
+        """Return the gang with this constraint added."""
         if self.level:
             return replace(gang, constraint=gangs.TopologyConstraint(self.level))
         return _within(self.nodes, gang) if self.nodes else gang
 
 
 def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Evict the pods that tie a new pod of their gang to a domain without room, if all of them fit elsewhere.
+    """Evict the running pods whose affinity confines a new pod of their gang to a full domain, if all fit elsewhere.
 
-    So the followers of an exclusive Job tie its next leader. The machine takes that rule for one that would stay.
+    For example, the followers of an exclusively placed Job confine its replacement leader. The decision machine can't
+    resolve this, because it treats the affinity as permanent.
     """
     machine, asked = ctx.machine, gang.workload.gang
     if asked is None or asked.waits_in_place or not gang.settled:
@@ -61,7 +62,7 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     tying = _tying(ctx, gang, asked)
     if not tying or (asked.restart_is_futile and gang in tying):
         return
-    yield WakeAt(gang, now + patience.RENEW_S)  # room may appear elsewhere
+    yield WakeAt(gang, now + patience.RENEW_S)  # capacity may be freed elsewhere
     refusal = diagnoses.why(machine, gang.key) if gang.key in machine.queue.waiting else None
     if refusal is not None and refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         return
@@ -72,7 +73,10 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGang]:
-    """Return who ties the new pods of a gang: itself or its followers. Nobody does unless all of these can move."""
+    """Return the stages (the gang itself or its followers) to whose running pods the gang's new pods have required affinity.
+
+    The result is empty unless all these stages can be restarted.
+    """
     known, members = ctx.known, (member.pod for member in gang.workload.members)
     new = [pod for pod in members if pod.has_required_affinity and not (pod.place or pod.gone or pod.evicted)]
     if not new or any(inter_pod_affinity.has_targets(pod, known) for pod in new):
@@ -92,7 +96,7 @@ def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGa
 
 
 def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedGang:
-    """Give the first standalone pod of its kind a preference for the nodes where most of its peers fit."""
+    """Make the first of several standalone pods that must be co-located prefer the nodes where most of its peers fit."""
     gang, known = workload.gang, ctx.known
     if gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
         return workload
@@ -116,9 +120,10 @@ def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedG
 
 
 def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Confine a standalone pod that is the first of its kind to the domains of its peers' volumes while a node may come.
+    """Confine the first of several standalone pods with mutual affinity to the domains of its peers' volumes.
 
-    It evicts nobody meanwhile. A peer that can run does that itself, and one that can't is not worth it.
+    This lasts for `patience.NODE_S`, while an autoscaler may still add a node. The pod does not preempt meanwhile: a
+    peer that can run preempts for itself, and a peer that can't is not worth a preemption.
     """
     known = ctx.known
     if workload.gang is None or workload.identity.kind != "Pod" or len(workload.members) != 1:
@@ -146,13 +151,13 @@ def confine_to_peer_volumes(ctx: Context, gang: TrackedGang, workload: ObservedG
 
 
 def is_beside_volumes(workload: ObservedGang) -> bool:
-    """Return whether `confine_to_peer_volumes` keeps a pod from some nodes."""
+    """Return whether `confine_to_peer_volumes` has restricted the workload's nodes."""
     roles = workload.gang.roles if workload.gang else ()
     return any(each.source is causes.Source.PEER_VOLUMES for role in roles for each in role.request.nodes.selector)
 
 
 def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
-    """Yield the pods with volumes that would have to follow a pod: those that wait, and those that StatefulSets will make."""
+    """Yield the pods with volumes that have required affinity to `pod`, both pending pods and future StatefulSet pods."""
     known = ctx.known
     waiting = (
         other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity and other.volumes
@@ -171,20 +176,20 @@ def _with_volumes(ctx: Context, pod: pods.Pod) -> Iterator[pods.Pod]:
 
 
 def _is_recreated(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod is gone or has lost its node, and its StatefulSet wants the next one."""
+    """Return whether a pod is gone or has lost its node, and its StatefulSet will recreate it."""
     there = known.pod((pod.namespace, pod.name))
     wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, known))
     return wanted and (there is None or there.gone or known.live.is_absent(there.node))
 
 
 def _ordinals(pod: pods.Pod, known: world.World) -> Sequence[int]:
-    """Return the numbers of the pods that the StatefulSet of a pod wants; none for a pod of another owner."""
+    """Return the desired ordinals of the pod's StatefulSet, or nothing if the pod has another kind of owner."""
     of_set = (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "StatefulSet")
     return known.store["statefulsets"].get((pod.namespace, pod.owner.name), ()) if of_set else ()
 
 
 def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
-    """Return the ties and the peers of a pod that is the first with an affinity to its kind."""
+    """Return the co-location constraints and peers of a self-affine pod, if no matching pod is placed yet."""
     known, tree = ctx.known, ctx.compiled.topology.tree
     if (
         not pod.has_required_affinity
@@ -200,31 +205,31 @@ def _by_affinity(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.
         return None
     waiting = (other for other in known.indexed.of(known.indexed.waiting) if other.has_required_affinity)
     peers = (other for other in waiting if other.uid != pod.uid and inter_pod_affinity.beside(other, pod, known))
-    # Only a StatefulSet says how many more will come. For any other pod, the domain with the most capacity is the safest.
+    # Only a StatefulSet states how many pods will follow. Otherwise the domain with the most capacity is the safest.
     coming = _unmade(pod, known) if _ordinals(pod, known) else itertools.repeat(pod)
     return [Tie(max(depths, key=depths.__getitem__))], itertools.chain(peers, coming)
 
 
 def _by_claim(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod]] | None:
-    """Return the ties and the peers of a pod that is the first of a claim for devices which only some nodes reach."""
+    """Return the candidate node sets and the peers of the first pod to use a shared claim that only some nodes can reach."""
     undecided = next(dynamic_resources.undecided(pod, ctx.known), None)
     if undecided is None:
         return None
     reaches, others = undecided
-    # These controllers make their first pod before the others, and each later one names the claim too.
+    # These controllers create their first pod before the others, and every later pod uses the claim too.
     grows = pod.owner.api_version == "apps/v1" and pod.owner.kind in ("ReplicaSet", "StatefulSet")
     return [Tie(nodes=nodes) for nodes in reaches], itertools.chain(others, itertools.repeat(pod) if grows else ())
 
 
 def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gangs.Gang:
-    """Return a gang that keeps to some nodes."""
+    """Return the gang with a node selector that restricts it to `nodes`."""
     source = causes.Source.PEER_VOLUMES if passing else causes.Source.NONE
     there = node_admission.Requirement(node_admission.NAME, "In", nodes, field=True, passing=passing, source=source)
     return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 
 def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
-    """Yield the peers that the StatefulSet of a pod has still to make: by default each comes when the last is ready."""
+    """Yield predicted peers that the pod's StatefulSet has not created yet. By default it creates pods one by one."""
     for number in _ordinals(pod, known)[:MOST_PEERS]:
         name = f"{pod.owner.name}-{number}"
         own = {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(number)}
@@ -242,7 +247,7 @@ def _unmade(pod: pods.Pod, known: world.World) -> Iterator[pods.Pod]:
 def _requests(
     ctx: Context, first: pods.Pod, own: requests.PodRequest, peers: Iterable[pods.Pod]
 ) -> Iterator[requests.PodRequest]:
-    """Yield what each peer asks for. One that can't be read yet, or has no claims, counts as a copy of the first pod."""
+    """Yield each peer's request, substituting `own` if the peer can't be read yet or requests no devices."""
 
     def kind(pod: pods.Pod) -> Hashable:
         claims = tuple(ref.template or ref.claim for ref in pod.claims)
@@ -259,7 +264,7 @@ def _requests(
 
 
 def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
-    """Return the devices that are kept for some standalone pods, as those of their predecessors are."""
+    """Return the grants that are reserved for the `waiting` standalone pods, such as those of the pods they replace."""
     own = {gang.key for pod in waiting if (gang := ctx.known.gangs.gang_of((pod.namespace, pod.name))) is not None}
     held = (ctx.machine.held[key].placement.grants for key in sorted(own) if key in ctx.machine.held)
     return [grants[0] for grants in held if len(grants) == 1]
@@ -268,7 +273,7 @@ def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant
 def _roomiest(
     ctx: Context, gang: gangs.Gang, pod: pods.Pod, peers: list[pods.Pod], ties: Iterable[Tie]
 ) -> tuple[str, ...]:
-    """Return the nodes on which a standalone pod would run together with the most of its peers; none where that is with none."""
+    """Return the nodes on which `pod` can be co-located with the most peers, or nothing if no peer fits with it."""
     machine, fleet = ctx.machine, ctx.compiled.topology
     room = machine.open_to(gang, _kept_for(ctx, [pod, *peers]))
 
@@ -285,7 +290,7 @@ def _roomiest(
     wanted = list(_requests(ctx, pod, first.request, peers))
 
     def with_most(tie: Tie, least: int) -> gangs.Gang | None:
-        """Return the pod with as many peers as fit, if these are so many pods at least."""
+        """Return a gang of the pod and as many peers as fit under `tie`, or None if it has fewer than `least` pods."""
         possible = {request for request in set(wanted) if fit([request], tie)}
         able = [request for request in wanted if request in possible]
         if len(able) < least - 1 or not fit(able[: least - 1], tie):
@@ -301,7 +306,10 @@ def _roomiest(
     ]
 
     def at_most(tie: Tie) -> int:
-        """Return a bound from counts alone: a fleet may have hundreds of ties, and each search reads all of its nodes."""
+        """Return a cheap upper bound on the pods that fit under `tie`.
+
+        There may be hundreds of ties, and each full search reads all nodes.
+        """
         rows = [fleet.row[node] for node in tie.nodes if node in fleet.row]
         return sum(min(count, int(fitting[rows].sum())) for count, fitting in by_node) if tie.nodes else everyone.size
 

@@ -1,6 +1,6 @@
-"""For how long a gang that has lost pods stays where it is: for its grace period, and while a move would not help.
+"""Keeps a gang that has lost pods on its nodes during its grace period, and while a restart would not help.
 
-A new leader begins the period anew.
+The grace period starts over after a change of leader.
 """
 
 import itertools
@@ -27,19 +27,19 @@ from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
 SUBGROUP_GRACE_S = 120.0
-"""The least time that a subgroup has to get its lost pods back."""
+"""The minimum grace period for a subgroup to replace its lost pods."""
 
 
 @dataclass(slots=True, eq=False)
 class SubgroupEvictions:
-    """Evicts what is left of subgroups that do no work and that their gang does not need, for gangs that then fit.
+    """Evicts the remaining pods of optional subgroups that are below their minimum, if a waiting gang then fits.
 
     Attributes
     ----------
     _since : dict of gang key to dict of str to float
-        Since when each such subgroup is below its minimum.
+        Since when each subgroup has been below its minimum.
     _due : dict of gang key to list
-        The pods of each whose grace period is over.
+        The remaining pods of each subgroup whose grace period is over.
     """
 
     ctx: Context
@@ -47,7 +47,7 @@ class SubgroupEvictions:
     _due: dict[str, list[list[pods.Pod]]] = field(default_factory=dict)
 
     def step(self, identity: observed_gangs.Identity, now: float) -> Step[None]:
-        """Look at the subgroups of a gang, and forget one that has ended."""
+        """Update the timers of a gang's subgroups, and evict at most one expired subgroup whose capacity is needed."""
         before, gang = self._since.pop(identity.key, {}), self.ctx.registry.gangs.get(identity.key)
         self._due.pop(identity.key, None)
         if gang is None or not operators.of(identity).of_batch_scheduler or gang.plan is None or gang.workload.evicted:
@@ -62,7 +62,7 @@ class SubgroupEvictions:
         for name, rest in stale.items():
             if now >= due[name] and self._is_needed(gang, rest):
                 yield actions.request_eviction(gang, effects.Eviction.STALE_SUBGROUP, name, only=rest)
-                # Its devices may make another subgroup whole, so the others get their time anew.
+                # The freed devices may complete another subgroup, so restart the other grace periods.
                 self._since[identity.key] = dict.fromkeys(stale, now)
                 return
 
@@ -75,11 +75,11 @@ class SubgroupEvictions:
             return {}  # a subgroup may have pods of those gangs too
         try:
             return group.stale(members)
-        except ValueError:  # the gang's status says what is wrong
+        except ValueError:  # the gang's status reports the error
             return {}
 
     def _is_needed(self, gang: TrackedGang, rest: list[pods.Pod]) -> bool:
-        """Return whether a waiting gang needs the room of a subgroup, alone or with that of other such subgroups."""
+        """Return whether a waiting gang needs the capacity of the pods `rest`, alone or with other stale subgroups."""
         machine, tracked = self.ctx.machine, self.ctx.registry.gangs
         if not (own := self._spare(gang, rest)):
             return False
@@ -88,7 +88,7 @@ class SubgroupEvictions:
         return wanted_capacity.is_needed(machine, machine.held[gang.key].gang, own, idle)
 
     def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
-        """Return the grants of what is left of a subgroup; none where it may not leave."""
+        """Return the grants of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""
         holding = self.ctx.holding(gang)
         if holding is None or not gang.settled or not holding.may_leave or self.ctx.machine.budgets.get(gang.key):
             return []
@@ -99,7 +99,7 @@ class SubgroupEvictions:
 def hold_in_place_for_grace_period(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
 ) -> Verdict | None:
-    """Let a gang that has lost pods wait in place only for its grace period."""
+    """Let a gang below its minimum keep its nodes until its grace period expires, and allow a restart after that."""
     asked = workload.gang
     if asked is None:
         return None
@@ -117,7 +117,7 @@ def hold_in_place_for_grace_period(
 def hold_in_place_if_restart_is_futile(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float
 ) -> Verdict | None:
-    """Keep a gang below its minimum where it is, unless it may restart and would then get nodes."""
+    """Prevent the restart of a gang below its minimum if a restart is forbidden, unnecessary or would find no nodes."""
     asked = workload.gang
     if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in ctx.machine.held:
         return None
@@ -132,19 +132,19 @@ def hold_in_place_if_restart_is_futile(
 
 
 def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> list[str]:
-    """Return the PodDisruptionBudgets that keep a gang from restarting which runs below its minimum."""
+    """Return the PodDisruptionBudgets that forbid restarting a gang that runs below its minimum."""
     if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.minimum:
         return []
     space = workload.identity.namespace
     budgets = {key: budget for key, budget in ctx.stored("budgets").items() if key[0] == space}
-    if budgets and ctx.victims:  # their controller may not have counted these yet
+    if budgets and ctx.victims:  # the disruption controller may not have counted these evictions yet
         there = ctx.known.indexed.in_namespace(space)
         budgets = {key: disruption_budgets.corrected(each, there, ctx.victims) for key, each in budgets.items()}
     return disruption_budgets.forbidding(budgets, plan_members.evicted_with(ctx.known, workload)) if budgets else []
 
 
 def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
-    """Return whether a pod of a gang is about to end, and to leave an open node to a new pod that may not run beside it."""
+    """Return whether a terminating pod of the gang is about to free a usable node for a new pod that is anti-affine to it."""
     had = set(gang.ranked)
     new = [member.pod for member in workload.members if member.pod.uid not in had]
     if not new:
@@ -159,10 +159,11 @@ def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool
 
 
 def _made_anew(workload: ObservedGang, asked: gangs.Gang, known: world.World) -> gangs.Gang | None:
-    """Return a gang with what volumes and other pods would ask of the successors of its running pods; None for nothing.
+    """Return the gang with the volume and inter-pod constraints that would apply if its running pods were recreated.
 
-    Pods that run are read without that, so the machine would move them to nodes that they can't use. A role whose pods
-    differ is parted and loses its own topology: the answer may have room where the gang has none, but not the other way.
+    Return None if there are none. Running pods are read without these constraints, so the decision machine would move
+    them to unusable nodes. A role whose pods differ is split and loses its topology constraint, so the result may fit
+    where the real gang does not, but never the reverse.
     """
     with known.unchanged():
         ties = {member.rank: _ties(member.pod, known) for member in workload.members if member.pod.node}
@@ -181,7 +182,7 @@ def _made_anew(workload: ObservedGang, asked: gangs.Gang, known: world.World) ->
 
 
 def _ties(pod: pods.Pod, known: world.World) -> tuple[volumes.Terms, tuple[node_admission.Requirement, ...]]:
-    """Return where the volumes are that outlast a pod, and what other pods leave of the nodes."""
+    """Return the node constraints from the pod's non-ephemeral volumes, and those from inter-pod affinity."""
     lasting = replace(pod, volumes=tuple(volume for volume in pod.volumes if volume.coming is None))
     return volume_binding.bound(lasting, known), inter_pod_affinity.requirements(pod, known)
 
@@ -193,7 +194,7 @@ def _tied(
 
 
 def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:
-    """Return whether a stage is below its minimum while pods run, maybe those of another stage."""
+    """Return whether a stage is below its minimum while pods of this or another stage are running."""
     if ctx.machine.lacks_pods(workload.identity.key):
         return True
     everyone = ctx.members(identities.base(workload.identity).key)

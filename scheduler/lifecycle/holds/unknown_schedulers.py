@@ -1,7 +1,7 @@
-"""Keeps devices from pods whose ``schedulerName`` nobody seems to serve, as operators write one with gang scheduling.
+"""Withholds devices from pods whose ``schedulerName`` no running scheduler seems to serve.
 
-Schedulers do not register anywhere, and say nothing about gated pods. So one pod has to try: the others wait while that one
-is neither bound nor refused.
+Operators set such a name when their gang scheduling option is on. Schedulers do not register anywhere and ignore gated
+pods, so one ungated pod acts as a probe. The others wait until the probe is bound or marked unschedulable.
 """
 
 import math
@@ -21,13 +21,13 @@ from scheduler.workloads.observed_gangs import ObservedGang
 KNOWN = ("default-scheduler", names.KUBE_SCHEDULER)
 
 AGAIN_S = 600.0
-"""A held gang is looked at again after this at the latest; `SIGNS` wakes it sooner."""
+"""The longest interval between rechecks of a held gang. `SIGNS` triggers a recheck sooner."""
 
 
 def _sign(pod: pods.Pod) -> tuple[str, bool] | None:
-    """Return the unknown scheduler of a pod and whether that has answered it; None for a pod that says nothing of one.
+    """Return the pod's third-party scheduler and whether it has bound or refused the pod, or None if the pod is no evidence.
 
-    A scheduler may be silent for good reasons about a pod with volumes or a PodGroup.
+    A working scheduler may stay silent about a pod with volumes or a PodGroup.
     """
     if pod.scheduler in KNOWN:
         return None
@@ -38,11 +38,11 @@ def _sign(pod: pods.Pod) -> tuple[str, bool] | None:
 
 
 SIGNS = subscriptions.Topic(of_pod=lambda pod: (sign := _sign(pod)) and (pod.uid, sign), only_unbound=True)
-"""The pod that tries may be of another gang, whose changes would not wake this one."""
+"""Subscribes a held gang to changes of probe pods, which may belong to another gang."""
 
 
 def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang whose scheduler has never answered, and ignores a pod."""
+    """Hold a gang whose scheduler has never bound or refused a pod, and is ignoring an ungated pod."""
     scheduler = workload.members[0].pod.scheduler
     if not (ignored := ignored_pods(ctx, scheduler)):
         return None
@@ -58,7 +58,7 @@ def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: Obse
 
 
 def ignored_pods(ctx: Context, scheduler: str) -> list[pods.Pod]:
-    """Return the pods that wait for a scheduler which has not bound or refused any; none for every other scheduler."""
+    """Return the ungated pods that wait for `scheduler`, or nothing if that scheduler has shown that it is running."""
     if scheduler in KNOWN or ctx.signs.working_since(scheduler, -math.inf) < math.inf:
         return []
     return ctx.known.cached(SIGNS, scheduler, lambda: _ignored(ctx, scheduler))

@@ -1,4 +1,4 @@
-"""Keeps a gang from starting without a member that it does not count: a pod without devices or room, or a late launcher."""
+"""Delays a gang's start for members outside its plan: unschedulable pods without devices, or a launcher created late."""
 
 import functools
 import re
@@ -24,22 +24,23 @@ from scheduler.workloads.holds import Verdict
 from scheduler.workloads.observed_gangs import ObservedGang
 
 VERDICT_S = 2.0
-"""kube-scheduler binds or refuses a new pod within milliseconds, and the time of its creation is in whole seconds."""
+"""How long to wait for kube-scheduler to bind or refuse a new pod. It takes milliseconds, but timestamps are whole seconds."""
 
 AGAIN_S = 30.0
-"""A gang whose member has no node is looked at so often: no pod of it changes when less important ones take that room."""
+"""The recheck interval for a gang whose member fits no node. No event arrives when preemptible pods take that capacity."""
 
 FEW_NODES = 4
-"""Where no more nodes have room for a member, each is asked whether the gang needs that room itself: two searches."""
+"""If a member fits on at most this many nodes, check for each whether the gang itself needs it. That costs two searches."""
 
 NO_ROOM = re.compile(r"0/\d+ nodes are available: \d+ ")
-"""kube-scheduler counts nodes by reason where its filters have refused them. What it refuses before it looks at nodes, as
-its gang plugins do, may wait for the gang itself.
+"""Matches kube-scheduler's message when its filters have rejected all nodes.
+
+Refusals before filtering, as from gang plugins, do not match, because they may be waiting for this very gang.
 """
 
 
 def hold_for_late_pod(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
-    """Hold a gang briefly for a pod set that its operator creates last: other gangs would take that one's capacity."""
+    """Hold a gang briefly until its operator has created the last pod set, whose capacity other gangs might take."""
     living = _living(ctx, gang)
     late = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
     newest = pods.newest_created(living) if late and names.THIS_POD not in late else ""
@@ -87,7 +88,7 @@ def _living(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
 
 
 def _needing_nodes(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> tuple[list[pods.Pod], int]:
-    """Return the members without devices that lack a node, if the gang needs some, and how many it can do without."""
+    """Return the unbound members without devices (empty if the gang can start anyway), and how many pods are optional."""
     living = _living(ctx, gang)
     unplaced = [pod for pod in living if _waits_alone(pod, ctx.known)]
     spare = max(0, len(living) - _least(workload, living)) if unplaced else 0
@@ -96,7 +97,7 @@ def _needing_nodes(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> t
 
 
 def _until_verdict_s(ctx: Context, gang: TrackedGang, pending: list[pods.Pod], now: float) -> float:
-    """Return how long kube-scheduler may still take to bind or refuse some members."""
+    """Return how many more seconds to wait for kube-scheduler to bind or refuse the `pending` members."""
     if (holding := ctx.holding(gang)) is not None:  # its gated members go to kube-scheduler now
         return holding.since + VERDICT_S - now if pending else 0.0
     newest = pods.newest_created(pod for pod in pending if not pod.gates)
@@ -106,9 +107,9 @@ def _until_verdict_s(ctx: Context, gang: TrackedGang, pending: list[pods.Pod], n
 def _beyond_evictions(
     ctx: Context, workload: ObservedGang, unplaced: list[pods.Pod], spare: int, now: float
 ) -> Verdict | None:
-    """Hold a gang that may preempt, if members would have no node whoever was preempted.
+    """Hold a preempting gang if more than `spare` of its `unplaced` members would fit no node even after preemption.
 
-    kube-scheduler can't be asked: it sees these pods only after the evictions.
+    Muster has to predict this, because kube-scheduler sees these pods only after the evictions.
     """
     asked = workload.gang
     assert asked is not None
@@ -118,7 +119,8 @@ def _beyond_evictions(
     nodeless = {wants for wants, pod in alike.items() if _has_no_node(ctx, asked, pod)}
     hopeless = [pod for pod in unplaced if _wants(pod) in nodeless]
     if (news or hopeless) and ctx.awaits_labels(unplaced[0].nodes):
-        if any(pod.gates for pod in unplaced):  # they keep it from starting, and lose their gates unless it is complete
+        # Gated members already block the start, and would be ungated if the gang were marked incomplete.
+        if any(pod.gates for pod in unplaced):
             return Verdict(replace(workload, gang=replace(asked, preempts=False)), now + patience.LOOK_S)
         return holds.wait(workload, Cause("MembersUnplaced"), now + patience.LOOK_S)
     if len(hopeless) <= spare:
@@ -132,7 +134,7 @@ def _wants(pod: pods.Pod) -> Hashable:
 
 
 def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
-    """Return whether no node admits a member and has its CPU and memory, even without all that may leave for its gang."""
+    """Return whether `pod` fits on no node by constraints, CPU and memory, even after all preemptions that `gang` may do."""
     machine, fleet = ctx.machine, ctx.compiled.topology
     if len(fleet.nodes) < len(ctx.known.store["nodes"]):
         return False
@@ -148,13 +150,13 @@ def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
         return not admitted.any()
     room = preemptible_gangs.room_without(machine, gang, max(gang.in_pods, pod.priority), machine.foreign.waiting)
     rows = able(room)
-    if len(rows) > FEW_NODES or gang.name in machine.held:  # that room is what its own pods leave
+    if len(rows) > FEW_NODES or gang.name in machine.held:  # the gang's own reservation is already subtracted
         return not rows
     return all(_crowds_out(ctx, gang, pod, room, row) for row in rows)
 
 
 def _crowds_out(ctx: Context, gang: gangs.Gang, pod: pods.Pod, room: snapshots.Snapshot, row: int) -> bool:
-    """Return whether a gang lacks room only because its member takes CPU and memory of a node."""
+    """Return whether the gang fits in the snapshot, but no longer does once `pod` takes CPU and memory on node `row`."""
     machine, left = ctx.machine, room.copy()
     left.hold(snapshots.Grant(row, cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, pods=0))
     fits = functools.partial(engine.fits, gang=gang, score=machine.scoring, tiers=machine.tiers)
@@ -162,21 +164,21 @@ def _crowds_out(ctx: Context, gang: gangs.Gang, pod: pods.Pod, room: snapshots.S
 
 
 def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether a node that is kept for a gang has become too full, with one of its own members."""
+    """Return whether a node reserved for the gang is overcommitted and runs one of the gang's members without devices."""
     taken = set(filter(ctx.machine.foreign.is_overfull, {pod.node for pod in ctx.view.companions(gang.workload)}))
     grants = gang.placement.grants if taken and gang.placement else ()
     return any(ctx.compiled.topology.nodes[grant.node].name in taken for grant in grants)
 
 
 def _may_evict(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether less important gangs run, which may have to leave for a gang: their CPUs may be what its member lacks."""
+    """Return whether preemption is enabled and lower-priority gangs run, whose CPUs a member may need."""
     machine, gang = ctx.machine, workload.gang
     assert gang is not None
     return machine.config.preempt and any(held.gang.priority < gang.priority for held in machine.held)
 
 
 def _may_reclaim(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether borrowers run, which may have to leave for a gang."""
+    """Return whether quotas are in use and the gang may preempt running gangs, such as those that borrow its quota."""
     machine = ctx.machine
     assert workload.gang is not None
     return bool(machine.config.preempt and machine.ledger.quotas and preemptible_gangs.names(machine, workload.gang))

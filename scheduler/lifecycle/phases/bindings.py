@@ -29,20 +29,20 @@ from scheduler.snapshot import snapshots
 from scheduler.workloads import pod_quorums
 
 ATTACH_S = 600.0
-"""How long kube-scheduler waits for a driver to attach devices, unless its `bindingTimeout` says otherwise."""
+"""kube-scheduler's default `bindingTimeout`: how long it waits for a driver to attach devices."""
 
 PROVISION_S = 600.0
-"""So long kube-scheduler waits for a volume by default."""
+"""How long kube-scheduler waits by default for a volume to be provisioned."""
 
 NOT_ALLOCATED = "cannot allocate all claims"
-"""What kube-scheduler says of a node whose devices do not serve a pod."""
+"""kube-scheduler's message for a node whose devices can't satisfy a pod's claims."""
 
 RIVALS_S = 60.0
-"""How often it is asked whether other gangs wait for the node of a pod that stays refused."""
+"""The interval for checking whether other gangs need the node of a pod that stays unschedulable."""
 
 
 def watch(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Follow the pods of a written plan until they are bound and have started."""
+    """Monitor the pods of a written plan until they are bound and have started."""
     if gang.plan is None or not gang.settled:
         return
     if gang.binding is not None:
@@ -58,7 +58,7 @@ def watch(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 @dataclass(slots=True)
 class _Unbound:
-    """The pods of a plan that are `waiting` for kube-scheduler, at one time."""
+    """One evaluation of a plan's ungated pods that kube-scheduler has not bound yet (`waiting`)."""
 
     ctx: Context
     gang: TrackedGang
@@ -67,13 +67,16 @@ class _Unbound:
     now: float
 
     def step(self) -> Step[None]:
-        """Report which pods are not bound, and give them up after `bind_s`, or sooner if others have their node now.
+        """Report the unbound pods, and evict them after `bind_s`, or sooner if their nodes are no longer available.
 
-        Their owner recreates them, and the next plan avoids their nodes. A gang of which enough runs loses those pods alone,
-        and gets others in their place. While their scheduler is down, they stay: others would fare no better. Pods whose
-        devices can't be attached are given up at once. A standalone pod without a pin is planned again as it is, once its
-        claim is freed. A gang that can't restart loses only pods that hold their devices in vain for `bind_s`. One that is
-        under way loses only its unbound pods, and goes on as after any lost pod.
+        Their owner recreates them, and the next plan avoids those nodes. The special cases are:
+
+        - A gang that still reaches its minimum, or is already under way, loses only the unbound pods, which are then
+          replaced.
+        - Pods are not evicted while their scheduler is down, because replacements would fare no better.
+        - Pods whose devices can't be attached are evicted at once.
+        - A standalone pod without a node pin is planned again without eviction, once its claim is deallocated.
+        - A gang that can't restart loses only pods that have been stranded for `bind_s`.
         """
         ctx, gang, now, everyone = self.ctx, self.gang, self.now, {pod.uid for pod in self.waiting}
         self.binding.stranded_since = {uid: self.binding.stranded_since.get(uid, now) for uid in self._stranded()}
@@ -83,9 +86,7 @@ class _Unbound:
         elif lost := self._unattachable():
             yield from self._give_up(set(lost), next(iter(lost.values())))
         elif overdue and self._fails_to_bind():
-            if unbound_pods.unprovisioned(
-                ctx, self.waiting
-            ):  # the volume would tie the pod to the node that it is to leave
+            if unbound_pods.unprovisioned(ctx, self.waiting):  # the volume would tie the pod to the failing node
                 yield from self._give_up(everyone)
             else:
                 yield Do(Task.FREE_CLAIMS, gang)
@@ -108,7 +109,7 @@ class _Unbound:
         return self.now >= self.binding.ungated_at + patience.SAY_S
 
     def _deadline(self) -> float:
-        """Return when the pods should have been bound; infinite while nothing shows that their scheduler works."""
+        """Return the deadline for binding the pods, or infinity while there is no evidence that their scheduler is running."""
         ctx, waiting, ungated_at, bind_s = self.ctx, self.waiting, self.binding.ungated_at, self._bind_s()
         has_verdict = any(names.GATE in pod.gates or is_refused(pod) for pod in waiting)
         if has_verdict or unbound_pods.missing_quorum(ctx, self.gang, waiting):
@@ -117,16 +118,16 @@ class _Unbound:
         used = (claims.get((pod.namespace, volume.claim)) for pod in waiting for volume in pod.volumes)
         if any(claim is not None and claim.selected for claim in used):
             bind_s = max(bind_s, PROVISION_S)  # also once it is provisioned: kube-scheduler needs a moment to see that
-        if unbound_pods.unprovisioned(ctx, waiting):  # kube-scheduler says nothing while it waits
+        if unbound_pods.unprovisioned(ctx, waiting):  # kube-scheduler reports nothing while it waits
             return ungated_at + bind_s
         return max(ungated_at, ctx.signs.working_since(waiting[0].scheduler, ungated_at)) + bind_s
 
     def _bind_s(self) -> float:
-        """Return how long kube-scheduler may take; before it binds a pod, a driver may have to attach devices."""
+        """Return the binding timeout in seconds, extended by `ATTACH_S` if a driver must attach devices first."""
         devices, _ = unbound_pods.unattached(self.ctx, self.gang, self.waiting)
         return self.ctx.patience.bind_s + (ATTACH_S if devices else 0.0)
 
-    # Causes to give up.
+    # Reasons to give up on binding.
 
     def _unattachable(self) -> dict[str, Cause]:
         """Return the pods, by UID, whose devices can't be attached, each with the reason."""
@@ -149,9 +150,10 @@ class _Unbound:
         return claim is not None and claim.rows is not None and not claim.reserved
 
     def _are_deallocated(self) -> bool:
-        """Return whether the pods could get no pin, and have lost their devices for good.
+        """Return whether all waiting pods are unpinned pods with topology spread whose claims kube-scheduler deallocated.
 
-        kube-scheduler frees the claim of one that it takes before others of its spread. Replacements get gates.
+        kube-scheduler does that when it tries a pod before the others of its spread. The pods can't recover, but their
+        replacements will be gated.
         """
         asked = self.gang.workload.gang
         if self.gang.lone or not (asked and asked.movable and self._is_mirrored()):
@@ -165,9 +167,9 @@ class _Unbound:
         return any(claim.rows is None and (claim.uid in known.holders) == ours for claim in own)
 
     def _without_node(self) -> set[str]:
-        """Return the pods, by UID, that can't get their nodes any more: these are unschedulable, or filled by other pods.
+        """Return the UIDs of waiting pods whose planned nodes have become unschedulable or were filled by other pods.
 
-        Where kube-scheduler preempts pods for one, it is nominated.
+        A full node does not count if the pod is nominated to it, because kube-scheduler is then preempting for the pod.
         """
         nodes, full = {pod.uid: pod.node for pod in self.gang.planned_pods}, self.ctx.machine.foreign.short
         return {
@@ -178,22 +180,22 @@ class _Unbound:
         }
 
     def _behind_victims(self) -> dict[str, str]:
-        """Return the pods, by UID with their nodes, that wait for the victims of kube-scheduler."""
+        """Map pod UID to node for the pods that wait for kube-scheduler's preemption victims to terminate."""
         full = self.ctx.machine.foreign.short
         return {pod.uid: pod.pinned for pod in self.waiting if pod.pinned in full and pod.nominated == pod.pinned}
 
     def _unserved(self) -> dict[str, str]:
-        """Return the pods, by UID with their nodes, for which another driver has no devices.
+        """Map pod UID to node for the pods whose claims for another driver's devices can't be allocated on that node.
 
-        Plans foresee neither the constraints of such claims, nor which device of a node has how much left.
-        Pods are moved so soon only once: a claim that no node can serve would have them try one after the other.
+        Plans model neither the constraints of such claims nor the remaining capacity of each device. Pods are moved
+        early only once, because a claim that no node satisfies would make them try every node.
         """
         refused = (pod for pod in self.waiting if pod.pinned and NOT_ALLOCATED in pod.unbound and not pod.nominated)
         unserved = {pod.uid: pod.pinned for pod in refused if self._has_empty_claim(pod, ours=False)}
         return {} if unserved and self.ctx.refused.has_learned(self.gang.workload, self.now) else unserved
 
     def _movable(self, slow: dict[str, str]) -> Step[set[str]]:
-        """Return some pods, given by UID with their nodes, if they have waited long enough and all fit on other nodes."""
+        """Return the UIDs in `slow` (UID to node) if the pods have waited long enough and all fit elsewhere, else nothing."""
         gang, machine, holding = self.gang, self.ctx.machine, self.ctx.holding(self.gang)
         if not slow or holding is None or not holding.gang.movable or any(pod.deleting for pod in self.waiting):
             return set()
@@ -212,13 +214,13 @@ class _Unbound:
         return set() if wanted_capacity.is_any_selected(machine, gang.key, nodes) else set(slow)
 
     def _is_free_soon(self, node: str) -> bool:
-        """Return whether pods terminate on a node, all of them sooner than a gang can restart."""
+        """Return whether the node has terminating pods, and all of them should be gone sooner than a gang could restart."""
         ending = (pod for pod in self.ctx.known.indexed.on_node(node) if pod.ends and not pod.finished)
         left = [self.ctx.seconds_until(pod.ends) for pod in ending]
         return bool(left) and all(-patience.SAY_S < left_s < patience.VICTIMS_S + patience.REMAKE_S for left_s in left)
 
     def _stranded(self) -> list[str]:
-        """Return the pinned pods, by UID, whose nodes are unschedulable, or that stay refused where another gang would fit."""
+        """Return the UIDs of pinned pods whose node is unschedulable, or that stay refused on a node that another gang needs."""
         ctx, gang, machine = self.ctx, self.gang, self.ctx.machine
         pinned = {pod.uid: pod.nodes for pod in self.waiting if not (pod.loose or pod.deleting)}
         planned = (pod for pod in gang.planned_pods if pod.uid in pinned)
@@ -232,7 +234,7 @@ class _Unbound:
         return excluded + [uid for uid, grant in own.items() if grant.node in needed]
 
     def _long_refused(self, gang: TrackedGang) -> dict[str, snapshots.Grant]:
-        """Return the grants of a gang's pinned pods, by UID, that kube-scheduler refuses beyond `bind_s`."""
+        """Map pod UID to grant for the gang's pinned pods that kube-scheduler still refuses after `bind_s`."""
         ctx = self.ctx
         late_s = -math.inf if gang.binding is None else self.now - gang.binding.ungated_at - ctx.patience.bind_s
         if late_s < 0 or (holding := ctx.holding(gang)) is None:
@@ -241,28 +243,27 @@ class _Unbound:
             pod.uid
             for pod in gang.pods
             if is_refused(pod) and not (pod.loose or pod.deleting)
-            # A nomination alone says nothing of victims: kube-scheduler also writes one for each slow binding.
+            # A nomination alone does not imply preemption: kube-scheduler also writes one for each slow binding.
             if pod.nominated not in ctx.machine.foreign.short
             # An old refusal stays on the pod while kube-scheduler waits for its volume.
             if late_s >= PROVISION_S or not unbound_pods.unprovisioned(ctx, [pod])
         }
         return {uid: grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in refused}
 
-    # What follows.
+    # Reactions.
 
     def _wait(self) -> Step[None]:
-        """Report after a while what the pods wait for."""
+        """Keep waiting: report after `patience.SAY_S` why the pods are not bound, and schedule the next check."""
         ctx, gang, binding, now = self.ctx, self.gang, self.binding, self.now
         topic, late = self._obstacle(), binding.ungated_at + self._bind_s()
         if topic is None and now >= late:
             topic, late = Topic.SCHEDULER_SILENT, now + ctx.patience.bind_s
         late = late if now < late else max(self._deadline(), now + patience.SAY_S)
-        # Until then a pod that has just come may get a plan, and with it its pin.
+        # Delay the ungating, because a newly created pod may still get a plan and a node pin.
         gated = (yield from self._ungate_group()) if self._is_mirrored() else []
         topic = Topic.GROUP_MEMBER_GATED if gated else topic
-        if any(
-            pod.nodes.selector or pod.nodes.terms for pod in self.waiting
-        ):  # a node that loses a label wakes no gang
+        # Poll, because a node that loses a label triggers no reconciliation.
+        if any(pod.nodes.selector or pod.nodes.terms for pod in self.waiting):
             yield WakeAt(gang, now + patience.SAY_S)
         binding.unexplained_since = math.inf if topic else min(binding.unexplained_since, now)
         # A scheduler that has waited for a volume or a device needs a moment to bind.
@@ -281,9 +282,10 @@ class _Unbound:
         return Topic.VOLUMES_UNPROVISIONED if unbound_pods.unprovisioned(self.ctx, self.waiting) else None
 
     def _ungate_group(self) -> Step[list[str]]:
-        """Ungate the pods without a plan that hold up the PodGroups of these; return instead those whose gates have to stay.
+        """Ungate the unplanned pods that block the PodGroups of the waiting pods.
 
-        Such a pod waits on without its gate, provided that the taint keeps kube-scheduler from choosing devices for it.
+        If one of them must stay gated, ungate none and return a list with its key. An ungated pod keeps waiting for
+        Muster only if the device taint stops kube-scheduler from allocating devices to it.
         """
         if not any(pod.group for pod in self.waiting):
             return []
@@ -297,7 +299,7 @@ class _Unbound:
         return []
 
     def _plan_again(self) -> Step[None]:
-        """Have a standalone pod that has lost its devices wait for a place again."""
+        """Drop the plan of a standalone pod whose claim was deallocated, and return the pod to the queue."""
         ctx, gang, pod, after_s = self.ctx, self.gang, self.waiting[0], self.now - self.binding.ungated_at
         cause = unbound_pods.first_exclusion(ctx, gang, self.waiting)
         if self.now >= self.binding.ungated_at + ctx.patience.bind_s and is_refused(pod):
@@ -311,7 +313,10 @@ class _Unbound:
         yield Requeue(gang)
 
     def _give_up(self, late: set[str], cause: Cause | None = None, blames_nodes: bool = True) -> Step[None]:
-        """Delete pods that were not bound in time, or can't be for a known cause, if their owner recreates them."""
+        """Request the eviction of the unbound pods `late` (UIDs), or of their whole gang, so that the owner recreates them.
+
+        With `blames_nodes`, later plans avoid their nodes. A gang that can't restart is handled by `_give_up_stranded`.
+        """
         ctx, gang, asked, members = self.ctx, self.gang, self.gang.workload.gang, self.gang.pods
         waiting = [pod for pod in members if pod.uid in late]
         report = Report(gang, Topic.BIND_TIMEOUT, waiting, seconds=self.now - self.binding.ungated_at, cause=cause)
@@ -332,9 +337,9 @@ class _Unbound:
             yield GiveUp(report, only=[pod for pod in self.waiting if not pod.gone] if gang.under_way else None)
 
     def _give_up_stranded(self, timeout: Report) -> Step[None]:
-        """Go on watching the pods of a gang that can't restart, but for those that have held their devices in vain.
+        """Handle a binding timeout for a gang that can't restart: evict only pods stranded for `bind_s`, and report the rest.
 
-        These have never run, so no work is lost. A pod that is created in their place is planned anew.
+        The evicted pods have never run, so no work is lost. Their replacements get a new plan.
         """
         ctx, gang, now, waiting = self.ctx, self.gang, self.now, timeout.pods
         unanswered, stranded = (yield from self._ask_again(waiting)), self.binding.stranded_since
@@ -349,7 +354,10 @@ class _Unbound:
         yield WakeAt(gang, min((at for at in deadlines.values() if at > now), default=math.inf))
 
     def _ask_again(self, waiting: list[Pod]) -> Step[set[str]]:
-        """Have the refusals of stranded pods repeated; return by UID those that are not yet: their scheduler may be down."""
+        """Make kube-scheduler confirm its refusal of stranded pods, and return the UIDs of the pods not yet confirmed.
+
+        A refusal may be outdated if the scheduler is down.
+        """
         unanswered = set()
         for pod in waiting:
             since = self.binding.stranded_since.get(pod.uid)
@@ -363,7 +371,7 @@ class _Unbound:
         return unanswered
 
     def _on_excluded_nodes(self, waiting: list[Pod]) -> set[str]:
-        """Return the pods, by UID, whose nodes are unschedulable or tainted: plans see by themselves how long that lasts."""
+        """Return the UIDs of pods whose planned nodes are unschedulable or tainted. Planning already avoids such nodes."""
         admitted, excluded = {pod.uid: pod.nodes for pod in waiting}, set()
         for pod in unbound_pods.planned(self.gang, waiting):
             node, admission = self.ctx.known.live.node(pod.node), admitted[pod.uid]

@@ -1,4 +1,4 @@
-"""Bound pods that do not start. Those whose driver or claim has gone are replaced: the kubelet would try for ever."""
+"""Reports bound pods that do not start, and evicts those whose driver or claim is gone: the kubelet would retry forever."""
 
 import dataclasses
 import math
@@ -16,8 +16,8 @@ from scheduler.workloads import observed_gangs
 
 
 def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Report that all pods with devices are bound, or what keeps the gang from running all the same."""
-    if gang.key in ctx.registry.short:  # what the rest waits for was just reported
+    """Report that all pods with devices are bound, or report the obstacle that still keeps the gang from running."""
+    if gang.key in ctx.registry.short:  # the reason for its unplaced pods was just reported
         return
     before = gang.startup.preparing_since
     since = gang.startup.preparing_since = {pod.uid: before.get(pod.uid, now) for pod in gang.pods if pod.unprepared}
@@ -52,7 +52,10 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
 
 
 def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now: float) -> Step[None]:
-    """Have pods without a driver or devices deleted. A driver may return, so a pod without a controller waits for that."""
+    """Evict pods that have been unable to start for `patience_s` because their DRA driver or allocated claim is gone.
+
+    A pod without a controller is not evicted for a missing driver, because the driver may return.
+    """
     starting = (member for member in gang.workload.members if member.pod.unprepared and member.pod.replaceable)
     stuck = [member.pod for member in starting if _lacks_driver(ctx, gang.workload, member)]
     lost, startup = without_devices(ctx, gang), gang.startup
@@ -66,7 +69,7 @@ def evict_after_timeout(ctx: Context, gang: TrackedGang, patience_s: float, now:
 
 
 def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
-    """Return the pods that were bound while a claim of theirs was replaced. Nobody allocates a claim for a bound pod."""
+    """Return the bound pods whose claim was replaced by an unallocated one. Nothing allocates claims for a bound pod."""
 
     def has_empty_claim(pod: pods.Pod) -> bool:
         own = (ctx.known.claim(pod.namespace, entry.claim) for entry in pod.claims)

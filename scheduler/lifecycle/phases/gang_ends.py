@@ -1,4 +1,4 @@
-"""The steps at the end of a gang, Terminating and Vanished. It ends unless its owner is about to recreate all its pods."""
+"""The steps of the Terminating and Vanished phases. A gang ends unless its owner is about to recreate all its pods."""
 
 from scheduler.gang import deadlines, events
 from scheduler.gang.reservations import short_gangs
@@ -16,9 +16,10 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 
 def step_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Report after a while what is left of a gang, unless its status answers a new question of Kueue."""
+    """Report after a delay that a gang's pods are still terminating, unless its status shows a newer Kueue admission check."""
     report_at = gang.enter(gang_phases.Terminating).start_incomplete(now) + patience.SAY_S
-    is_news = gang.workload.identity.kind != "Pod" or ctx.overdue.any_of(gang.pods)  # a pod that ends in time is none
+    # A standalone pod that terminates on time is not worth reporting.
+    is_news = gang.workload.identity.kind != "Pod" or ctx.overdue.any_of(gang.pods)
     if now < report_at:
         yield WakeAt(gang, report_at)
     elif is_news and not gang.reserver and gang.key not in ctx.declined:
@@ -26,7 +27,7 @@ def step_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """End a gang without pods, unless they are about to come or to be recreated."""
+    """Stop tracking a gang that has no live pods, unless its pods are about to be created or recreated."""
     phase = gang.enter(gang_phases.Vanished)
     if gang.reserver and gang.plan is None:
         return
@@ -36,7 +37,7 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
             return
         keep_place(ctx, gang, now)
     elif gang.plan is not None and _comes_back(ctx, gang, phase.start(now), now):
-        yield Postpone(gang, now + patience.LOOK_S)  # the owner may go meanwhile
+        yield Postpone(gang, now + patience.LOOK_S)  # poll, because the owner may be deleted meanwhile
         if now >= phase.start(now) + patience.SAY_S:
             gang.lacks = True
             yield Report(gang, Topic.VANISHED, seconds=_kept_s(ctx, gang))
@@ -45,7 +46,10 @@ def step_vanished(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) -> Step[None]:
-    """Forget a gang, and its record unless that is to stay; what it holds in the API is foreign until given back."""
+    """Stop tracking a gang, free its capacity, and delete its GangPlacement unless `keep_record` is set.
+
+    Claims that are still allocated count as foreign usage until they are deallocated.
+    """
     event = events.GangFinished if _has_typical_run_time(ctx, gang, now) else events.GangCancelled
     ctx.registry.forget(gang)
     yield Do(Task.STOP_TRACKING, gang)
@@ -56,17 +60,18 @@ def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) 
     ctx.room_appeared = True
     yield Decide(event(gang.key))
     if not keep_record or gang.key not in ctx.declined:
-        gang.set_message("")  # an Event that was put off must not come any more
+        gang.set_message("")  # cancel any deferred Event
     if not keep_record:
         yield Do(Task.DELETE_RECORD, gang)
 
 
 def is_terminating(ctx: Context, workload: ObservedGang, displaced: bool = False) -> bool:
-    """Return whether all pods of a gang that ran are being deleted, and no replacements are about to come.
+    """Return whether all pods of a gang that ran are being deleted, and no replacements are expected.
 
-    Its devices then count as those of any terminating pod: others wait for them, and preempt nobody meanwhile. A gang of
-    which nothing tells that keeps its place for a restart, until it is `displaced`: its devices were taken from it.
-    So it is once its pods hang: a new leader can't tell whether they were, and the quota of the tenant depends on it.
+    Other gangs then wait for its devices instead of preempting. If it is unknown whether replacements will come, the
+    gang keeps its placement for a restart, unless it is `displaced` (has lost its devices) or its pods are stuck
+    terminating. For stuck pods, a new leader can't determine whether the gang was displaced, and the tenant's quota
+    usage depends on that.
     """
     match replacements.of_terminating(workload, ctx.objects):
         case None:
@@ -79,26 +84,26 @@ def is_terminating(ctx: Context, workload: ObservedGang, displaced: bool = False
 
 
 def is_stopped(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether the pods that ran are being deleted, and their owner wants no others: the gang waits for nothing."""
+    """Return whether all bound pods are being deleted and their owner has stopped, so that no new pods will come."""
     ran = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
     ending = bool(ran) and all(pod.deleting for pod in ran)
     return ending and bool(operators.of(workload.identity).stopped_by(workload.identity, ctx.objects))
 
 
 def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
-    """Remember the place in the queue of a gang whose owner takes its time to create the next pods."""
+    """Save the gang's queue position for `patience.OWNER_S` if its owner is still expected to create pods."""
     if replacements.is_wanted(gang.workload.identity, ctx.objects):
         ctx.places.keep(gang.key, now, now + patience.OWNER_S)
 
 
 def report_reserved(ctx: Context, gang: TrackedGang, obstacle: Cause, now: float) -> Step[None]:
-    """Report after a while why devices are reserved for a gang and not given to its pods."""
+    """Report, after a delay, the obstacle that keeps a gang's reserved devices from being allocated to its pods."""
     report_at = ctx.machine.held[gang.key].since + patience.SAY_S
     yield Report(gang, Topic.RESERVED, cause=obstacle) if now >= report_at else WakeAt(gang, report_at)
 
 
 def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, since: float, now: float) -> Step[bool]:
-    """Return whether an evicted gang still waits for its next pods."""
+    """Return whether to keep waiting for an evicted gang's replacement pods, and if so schedule the next check."""
     until, left = evicted_at + ctx.patience.respawn_s, ctx.all_stages(gang)
     under_way = bool(left) or gang.placement is not None
     if now >= until or not (under_way or _comes_back(ctx, gang, since, now)):
@@ -112,7 +117,7 @@ def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, sin
 
 
 def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bool:
-    """Return whether all pods are about to be recreated; their owner needs no more than a moment for that."""
+    """Return whether a gang that has had no pods since `since` is still expected to get replacements shortly."""
     there = list(filter(None, map(ctx.known.pod_of, gang.ranked)))
     if there and all(map(outlines.has_succeeded, there)):
         return False
@@ -120,7 +125,7 @@ def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bo
 
 
 def _kept_s(ctx: Context, gang: TrackedGang) -> float:
-    """Return for how long the next pods of a gang are waited for when none is left; 0 where none will come."""
+    """Return how many seconds to wait for replacements after all pods of a gang are gone, or 0 if none will come."""
     identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
     controllers = interfaces.Controllers(gang.owners, owned, gang.renamed)
     match operators.of(identity).replacement(identity, controllers, ctx.objects):
@@ -135,7 +140,10 @@ def _kept_s(ctx: Context, gang: TrackedGang) -> float:
 
 
 def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
-    """Return for how long a stage keeps its devices: new leaders count on them, and the next pods come when those run."""
+    """Return how many seconds a follower stage without pods keeps its devices.
+
+    Replacement leader pods rely on these devices, and the followers are recreated only once the leaders run.
+    """
     machine, tree = ctx.machine, ctx.compiled.topology.tree
     leaders = next(
         (machine.held[key] for key in identities.parents(gang.workload.identity) if key in machine.held), None
@@ -155,7 +163,7 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
 
 
 def _leaders_wait(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether the leaders of a stage wait for capacity, which they need for the pods of that stage too."""
+    """Return whether the leader pods of this follower stage are queued. They need capacity for the followers too."""
     waiting = ctx.machine.queue.waiting
     return any(
         role.followers
@@ -166,10 +174,10 @@ def _leaders_wait(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def _has_typical_run_time(ctx: Context, gang: TrackedGang, now: float) -> bool:
-    """Return whether forecasts may learn from the run time of a gang that ends.
+    """Return whether the run time of an ending gang is a valid sample for forecasts.
 
-    Not if its pods run on, as those of another gang; not from a service, since others like it may run for good; and not if
-    it did not start, was suspended, or failed early. Deleted pods count as finished: many users end their work that way.
+    It is not if the pods continue in another gang, belong to a service (similar ones may run forever), never started,
+    were suspended, or failed early. Deleted pods count as finished, because many users end their work that way.
     """
     there = list(filter(None, map(ctx.known.pod_of, gang.ranked)))
     if gang.plan is None or any(not (pod.finished or pod.deleting) for pod in there):

@@ -17,11 +17,11 @@ from scheduler.objects import pods
 
 
 def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Adopt what runs of a gang, and wait for the rest."""
+    """Adopt the running pods of an incomplete gang, and wait for its missing pods, claims or volumes."""
     if transitions.is_withdrawable(ctx, gang) and any(
         shared_claims.pending_holder(pod, ctx.known) for pod in gang.pods
     ):
-        # It waits for another gang to get a shared claim, and would hold that one's capacity.
+        # Another gang must first get a shared claim allocated, and this gang could block the capacity for that.
         yield from transitions.withdraw(ctx, gang, now)
     if not ctx.machine.knows(gang.key) and not gang.workload.evicted:
         yield from adoptions.adopt(ctx, gang, now)
@@ -30,7 +30,7 @@ def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def step_invalid(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Reject a gang; what runs of it runs on, and those of its new pods join that can."""
+    """Reject an invalid gang. Its running pods continue, and new pods that can be planned still join them."""
     yield from missing_pods.expire_unusable(ctx, gang, now)
     yield from reject(ctx, gang, gang.workload.problem, now)
     if gang.plan is not None:
@@ -38,14 +38,14 @@ def step_invalid(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Report what a gang lacks, and give back what it has held for too long meanwhile."""
+    """Report why a gang is incomplete, and free its reserved devices or dequeue it if that lasts too long."""
     since = gang.enter(gang_phases.Incomplete).start_incomplete(now)
     if gang.plan is not None:
         if not gang.workload.missing and now >= since + patience.SAY_S:
             yield from running_gangs.grow_plannable(ctx, gang, now)
         yield from missing_pods.reserve_for_replacements(ctx, gang, since, now)
         if gang.workload.unbindable and gang.plan and gang.planned <= set(gang.uids):
-            # Claims may be allocated; only ungated pods are given up in time.
+            # Claims may be allocated already, and the binding timeout applies only to ungated pods.
             yield from running_gangs.resume_write(ctx, gang, now)
         return
     if any(shared_claims.given_up(pod, ctx.known) for pod in gang.pods):
@@ -58,10 +58,9 @@ def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def reject(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[None]:
-    """Take a gang out of the queue that contradicts itself, or that asks for something which does not exist."""
-    nameless = any(
-        True for _ in ctx.view.unmade_claims(gang.workload)
-    )  # the problem is reported once, with their names
+    """Dequeue and report a gang whose spec is inconsistent or refers to an object that does not exist."""
+    # Wait until the claims have names, so that the problem is reported only once.
+    nameless = any(True for _ in ctx.view.unmade_claims(gang.workload))
     if nameless or ctx.view.may_come(gang.workload, ctx.compiled):
         deadline = gang.enter(gang_phases.Invalid).start(now) + patience.BEHIND_S
         if now < deadline:
@@ -71,12 +70,13 @@ def reject(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[No
         if ctx.machine.knows(gang.key):
             yield Decide(events.GangCancelled(gang.key))
         gang.rejected(invalid=True)
-    if gang.reserver or not ctx.view.left_alone(gang.workload):  # else kube-scheduler may give what Muster can't plan
+    # Otherwise kube-scheduler may allocate what Muster can't plan.
+    if gang.reserver or not ctx.view.left_alone(gang.workload):
         yield Report(gang, Topic.CLASS_UNPUBLISHED if gang.workload.unpublished else Topic.INVALID, detail=problem)
 
 
 def holders_of_volumes(ctx: Context) -> volume_holders.VolumeHolders:
-    """Return the gangs that have ReadWriteOncePod volumes."""
+    """Return a helper that finds the gangs which use ReadWriteOncePod volumes."""
     return volume_holders.VolumeHolders(
         ctx.view, ctx.compiled, ctx.registry, ctx.machine, ctx.known.holders, ctx.priorities
     )
@@ -95,7 +95,7 @@ def _leave_queue_if_idle(ctx: Context, gang: TrackedGang, since: float, now: flo
 
 
 def _has_lacked_too_long(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[bool]:
-    """Return whether a gang in the queue has lacked a pod or a claim for so long that none is about to come."""
+    """Return whether a queued gang's wait for a missing pod or claim has timed out. If not, schedule the timeout."""
     workload = gang.workload
     waits_for_group = workload.share is not None and workload.gang is not None and not workload.missing
     if waits_for_group or any(pod.deleting and not pod.gone for pod in gang.pods):
@@ -110,7 +110,7 @@ def _has_lacked_too_long(ctx: Context, gang: TrackedGang, since: float, now: flo
 
 
 def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[None]:
-    """Report what a gang without a plan lacks: soon if it was complete before, else after a while."""
+    """Report why an unplanned gang is incomplete: quickly if it was complete before, otherwise after `incomplete_s`."""
     gang.lacks = ctx.machine.knows(gang.key) and gang.complete_at is not None
     if ctx.is_answered(gang):
         return
@@ -118,7 +118,7 @@ def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -
     report_at = since + (patience.BEHIND_S if soon else ctx.patience.incomplete_s)
     if not gang.workload.missing and all(names.GATE in pod.gates and not pod.deleting for pod in gang.pods):
         report_at = min(report_at, max(since, _newest_created_at(ctx, gang, now, math.inf)) + patience.SAY_S)
-    # The status of an earlier leader may name devices that only it has reserved.
+    # A status written by a previous leader may list reservations that no longer exist.
     if now >= report_at or ctx.places.is_inherited(gang.key) or (gang.left and gang.status.recorded):
         yield from _report(ctx, gang, now)
         return

@@ -1,7 +1,7 @@
-"""Passes a shared claim on when the pod ends that got its devices.
+"""Transfers a shared ResourceClaim to a remaining user (the heir) when the pod for which it was allocated terminates.
 
-The gang of its heir is adopted, also if it has a plan already. Until then the claim counts for that gang's tenant under a
-name of its own. Nobody asks the quota for an heir, since it runs already: an Event says where the quota is exceeded.
+The heir's gang is adopted again, even if it has a plan. Until then, a placeholder gang charges the claim to the heir's
+tenant. Quota is not enforced, because the heir is already running, but an Event reports an exceeded quota.
 """
 
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ from scheduler.objects import claims, pods
 
 
 class Excess(NamedTuple):
-    """A claim that keeps its tenant above the quota, with the pod for which it counts."""
+    """An inherited claim that puts its tenant over quota, and the pod that it is charged to."""
 
     claim: claims.Claim
     pod: pods.Pod
@@ -34,16 +34,16 @@ class Excess(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class ClaimInheritance:
-    """Looks at the claims on which pods stay without the first one.
+    """Accounts for shared claims that other pods still use after the original pod has terminated.
 
     Attributes
     ----------
     _counted : set of str
-        The names under which the machine counts them.
+        The names of the placeholder gangs that represent these claims in the decision machine.
     _seen : set of (namespace, name)
-        The claims that were looked at in this turn.
+        The claims examined in this iteration.
     _told : dict of (namespace, name) to str
-        UID of the pod that has been told that the claim keeps its tenant above the quota.
+        For each claim, the UID of the pod that already got the Event about the exceeded quota.
     """
 
     ctx: Context
@@ -52,7 +52,10 @@ class ClaimInheritance:
     _told: dict[tuple[str, str], str] = field(default_factory=dict)
 
     def count(self) -> Step[None]:
-        """Count them before the gang of their first pod gives its quota back: a waiting one would start on that."""
+        """Charge orphaned shared claims to their heirs' tenants by means of placeholder gangs.
+
+        This must run before the original pod's gang frees its quota, or a waiting gang would start on that quota.
+        """
         self._seen |= self.ctx.known.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
@@ -63,7 +66,7 @@ class ClaimInheritance:
         self._counted = set(counted)
 
     def heirs(self) -> Iterator[tuple[str, TrackedGang]]:
-        """Yield the running gangs that inherit a claim, each with the name under which the claim counts."""
+        """Yield the placeholder name and the inheriting gang for each claim that a running gang inherits."""
         known = self.ctx.known
         for claim in self._unsettled() if self._counted else ():
             heir = shared_claims.heir(claim, known) if _name(claim) in self._counted else None
@@ -72,10 +75,10 @@ class ClaimInheritance:
                 yield _name(claim), gang
 
     def pass_on(self, name: str, gang: TrackedGang) -> Step[None]:
-        """Have such a gang give up its plan; it is to be adopted at once."""
+        """Drop an inheriting gang's plan and merge the claim's placeholder `name` into it. The caller must adopt it at once."""
         held = self.ctx.machine.held[gang.key].gang
         both = replace(held, roles=(*held.roles, *self.ctx.machine.hidden[name].roles))
-        # In this order the tenant has the same count whenever the machine looks at its queue.
+        # This order keeps the tenant's usage the same in every scheduling pass.
         yield Decide(events.GangHidden(replace(both, name=name)))
         yield from transitions.drop_plan(self.ctx, gang)
         gang.reopen()
@@ -86,7 +89,7 @@ class ClaimInheritance:
         self._counted.remove(name)
 
     def new_excesses(self) -> Iterator[Excess]:
-        """Yield each excess once; all gangs of the turn have to be counted."""
+        """Yield, once each, the inherited claims that put a tenant over quota. Call this after reconciling all gangs."""
         known, quotas = self.ctx.known, self.ctx.machine.ledger.quotas
         seen, self._seen = self._seen, set()
         self._told = {key: uid for key, uid in self._told.items() if key in known.standalone}
@@ -102,7 +105,7 @@ class ClaimInheritance:
                 yield Excess(claim, pod, quota, used)
 
     def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
-        """Return the pod that stays on a claim and the tenant for which the claim counts; None and "" for no such pod."""
+        """Return the remaining pod and the tenant that a shared claim is charged to, or (None, "")."""
         known = self.ctx.known
         if (orphan := self.ctx.machine.hidden.get(_name(claim))) is not None:
             return shared_claims.heir(claim, known), orphan.tenant
@@ -110,19 +113,22 @@ class ClaimInheritance:
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
 
     def _planned_for(self, claim: claims.Claim) -> str | None:
-        """Return the tenant of the gang whose plan has a claim."""
+        """Return the tenant of the gang whose plan contains the claim, or None."""
         key, held = self.ctx.known.holders.get(claim.uid, ""), self.ctx.machine.held
         return held[key].gang.tenant if key in held else None
 
     def _used_gpus(self, tenant: str) -> float:
-        """Return what a tenant holds. The ledger has a claim twice while its first pod ends and the heir is of the same."""
+        """Return the tenant's GPU usage without double counting.
+
+        The ledger counts a claim twice while its original pod terminates, if the heir has the same tenant.
+        """
         machine = self.ctx.machine
         own = (machine.hidden.get(_name(claim)) for claim in self._unsettled() if self._planned_for(claim) == tenant)
         twice = sum(machine.ledger.need(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant)
         return (machine.ledger.used.get(tenant, 0) - twice) / devices.WHOLE_GPU_MILLI
 
     def _runs(self, gang: TrackedGang) -> bool:
-        """Return whether all pods of a gang's plan are bound and stay: an adoption would lose the place of any other."""
+        """Return whether all planned pods are bound and not terminating. Adoption would lose the placement of any others."""
         if gang.plan is None or not gang.settled or gang.unwritten:
             return False
         planned = (self.ctx.known.pod_of(pod.uid) for pod in gang.plan.pods)
@@ -133,7 +139,7 @@ class ClaimInheritance:
         return [known.standalone[key] for key in sorted(known.unsettled)]
 
     def _may_pass(self, claim: claims.Claim) -> bool:
-        """Return whether a claim can get an heir while it, its pods and its receiver stay as they are."""
+        """Return whether a claim with Muster's devices has live users, none of which is the pod that it was allocated for."""
         known = self.ctx.known
         users = filter(None, map(known.pod, known.gangs.users(claim)))
         staying = {user.uid for user in users if shared_claims.stays(user)}
@@ -141,7 +147,7 @@ class ClaimInheritance:
         return ours and bool(staying) and known.receivers.get(claim.uid) not in staying
 
     def _orphans(self) -> Iterator[gangs.Gang]:
-        """Yield each of the claims as a gang of one pod."""
+        """Yield a one-pod placeholder gang for each shared claim that is passing to an heir."""
         known, held = self.ctx.known, self.ctx.machine.held
         for claim in self._unsettled():
             pod = shared_claims.heir(claim, known)
@@ -156,7 +162,7 @@ class ClaimInheritance:
                 yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)
 
     def _role(self, claim: claims.Claim, pod: pods.Pod) -> gangs.Role | None:
-        """Return what a claim asks for; None where that can't be read now, so that no adoption could count it either."""
+        """Return a one-pod role with the claim's request, or None if it can't be read (adoption could not count it either)."""
         try:
             request = pod_requests.of(
                 pod, {claim.name: claim.spec}, self.ctx.known.device_classes(), self.ctx.known.live

@@ -26,22 +26,22 @@ from scheduler.workloads.observed_gangs import Identity, ObservedGang
 
 @dataclass(frozen=True, slots=True)
 class _Gap:
-    """What an incomplete gang with a plan lacks, and how long its devices are reserved for that.
+    """The missing pods of a gang that has a plan, and how long their devices stay reserved.
 
     Attributes
     ----------
     lost : list of str
         Names of the planned pods that no longer exist.
     reserves : bool
-        Whether it holds devices that no pod uses.
+        Whether the gang holds devices that no pod uses.
     has_new : bool
-        Whether pods exist that are not in its plan.
+        Whether the gang has pods that are not in its plan.
     reserved_s, until : float
-        The length of the reservation, 0 for unlimited, and its end.
+        The length of the reservation (0 for unlimited), and its end.
     blocked : bool
-        Whether replacements could not run: nothing is reserved for them.
+        Whether replacements could not run, so that nothing is reserved for them.
     unwanted : bool
-        Whether its owner creates no pods any more.
+        Whether the owner has stopped creating pods.
     """
 
     lost: list[str]
@@ -55,7 +55,7 @@ class _Gap:
 
 
 def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[None]:
-    """Report which pods have been missing `since`, and give their devices back when their time is over."""
+    """Keep the devices of pods missing since `since` reserved, report those pods, and free the devices on timeout."""
     if gang.plan is None or not gang.settled:
         return
     if (yield from _release_succeeded(ctx, gang, since, now)) or (yield from _give_up_unbound(ctx, gang, since, now)):
@@ -66,7 +66,7 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
     joining = None
     if gap.has_new and not gap.blocked:
         if joining := _joining(ctx, gang, gap.expired):
-            ctx.registry.short.add(gang.key)  # without capacity it asks again, and the machine says what it lacks
+            ctx.registry.short.add(gang.key)  # retry when capacity is freed; the decision machine reports the wait
         if (yield from transitions.hold_only(ctx, gang, joining or _with_substitutes(ctx, gang, len(gap.lost)), now)):
             return
     if gap.reserves and gap.expired:
@@ -114,15 +114,15 @@ def _report(ctx: Context, gang: TrackedGang, gap: _Gap, since: float, now: float
 
 
 def end_report(ctx: Context, gang: TrackedGang) -> Report:
-    """Return the report on a gang whose owner has ended, is suspended or is gone; only pods that stay are a warning."""
+    """Return the report for a gang whose owner has finished, is suspended or is gone. It is a warning if pods linger."""
     stays = any(pod.node and not (pod.gone or pod.deleting) for pod in gang.pods)
     return Report(gang, Topic.LINGERING if stays or ctx.overdue.any_of(gang.pods) else Topic.TERMINATING)
 
 
 def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[bool]:
-    """Give back the devices of pods that succeeded, of a PodGroup that is gone or lacks living pods; return whether it did.
+    """Free the devices of succeeded pods whose PodGroup is deleted or lacks live pods. Return whether any were freed.
 
-    Such a gang can't be planned, so nothing else makes it smaller. A Job gets a moment to create its next pods.
+    Such a gang can't be planned, so nothing else would shrink it. A Job first gets a moment to create its next pods.
     """
     identity = gang.workload.identity
     if not operators.of(identity).minimum_field:
@@ -149,9 +149,9 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
 
 
 def _give_up_unbound(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[bool]:
-    """Delete ungated pods that are not bound in time, where none of the gang runs; return whether it did.
+    """Evict ungated pods that missed the binding timeout, if no pod of the gang runs. Return whether any were evicted.
 
-    Their claims stay allocated as long as they exist, so the gang can't give these devices back in another way.
+    Their claims stay allocated while they exist, so there is no other way to free the devices.
     """
     waiting = unbound_pods.ungated(gang)
     if not waiting or any(pod.node and not pod.gone for pod in gang.pods):
@@ -168,9 +168,9 @@ def _give_up_unbound(ctx: Context, gang: TrackedGang, since: float, now: float) 
 
 
 def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Give the devices of lost pods back when their replacements could not have them for long.
+    """Free the reserved devices of lost pods once the replacements have been unable to use them for too long.
 
-    Their node is unschedulable, say, or the gang contradicts itself.
+    For example, the node is unschedulable or the gang's spec is invalid.
     """
     staying = {pod.uid for pod in gang.pods if not (pod.gone or pod.deleting)}
     if not gang.settled or gang.planned <= staying or not (reserved_s := unusable_s(ctx, gang)):
@@ -186,14 +186,15 @@ def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def unusable_s(ctx: Context, gang: TrackedGang) -> float:
-    """Return after how long `expire_unusable` gives the devices back; 0 for never."""
+    """Return the timeout of `expire_unusable` in seconds, or 0 for none."""
     return _reserved_s(ctx, gang) if _any_left(ctx, gang) else patience.REMAKE_S
 
 
 def reserve_for_group(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
-    """Return whether a PodGroup below its minimum still reserves the devices of lost pods; report that after a while.
+    """Return whether a PodGroup below its minimum still reserves the devices of lost pods, and report that after a delay.
 
-    Its gang is the pods that exist, so none is ever missing. An operator that replaces a pod would find no capacity for it.
+    The gang of a PodGroup consists of the existing pods, so no pod ever counts as missing. Without this reservation, a
+    replacement pod could find its capacity taken.
     """
     lost = [] if gang.state is tracked_gangs.State.WRITING else lost_pods(gang)
     if not lost or not any(pod.released and not pod.deleting for pod in gang.pods):
@@ -213,14 +214,14 @@ def reserve_for_group(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]
 
 
 def report_below_minimum(ctx: Context, gang: TrackedGang) -> Step[None]:
-    """Report what a PodGroup lacks, until it has its minimum again."""
+    """Report that a PodGroup runs below its minimum, if it does."""
     if is_below_minimum(ctx, gang):
         gang.lacks = True
         yield Report(gang, Topic.BELOW_MINIMUM)
 
 
 def is_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether a PodGroup runs with fewer pods than it needs, and reserves nothing for others."""
+    """Return whether a PodGroup runs with fewer pods than its minimum and has no devices reserved for replacements."""
     identity = gang.workload.identity
     if not operators.of(identity).has_minimum or gang.plan is None or set(gang.uids) != set(gang.ranked):
         return False
@@ -233,7 +234,7 @@ def is_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def lost_pods(gang: TrackedGang) -> list[str]:
-    """Return the names of the planned pods that are no members any more."""
+    """Return the names of the planned pods that are no longer members of the gang."""
     there = set(gang.uids)
     return [pod.name for pod in gang.planned_pods if pod.uid not in there]
 
@@ -252,9 +253,9 @@ def count_lacking(ctx: Context, gang: TrackedGang) -> int:
 
 
 def lost_without_group(gang: TrackedGang, everyone: list[pods.Pod], objects: outlines.Objects) -> int:
-    """Return how many pods a gang has lost whose PodGroup is gone; 0 while that exists.
+    """Count the lost, unreplaced pods of a gang whose PodGroup was deleted. Return 0 if the PodGroup exists.
 
-    Nothing tells its minimum then, and an operator may recreate the PodGroup together with the replacements.
+    The minimum is unknown then, and an operator may recreate the PodGroup together with the replacements.
     """
     if gang.plan is None or not is_group_gone(gang, everyone, objects):
         return 0
@@ -270,20 +271,20 @@ def is_group_gone(gang: TrackedGang, everyone: list[pods.Pod], objects: outlines
 
 
 def hangs(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether all that is left of a gang is being deleted, and overdue: its owner may wait for that for days."""
+    """Return whether all remaining pods are terminating and at least one is stuck. The owner may wait for it for days."""
     left = [member.pod for member in workload.members if not member.pod.gone]
     return all(pod.deleting for pod in left) and ctx.overdue.any_of(left)
 
 
 def is_unwanted(ctx: Context, identity: Identity) -> bool:
-    """Return whether the owner creates no pods now, as a suspended Job."""
+    """Return whether the gang's owner currently creates no pods, for example because it is a suspended Job."""
     return replacements.is_unwanted(identity, ctx.objects)
 
 
 def has_lost_quota(ctx: Context, workload: ObservedGang, last_pod: pods.Pod | None = None) -> bool:
-    """Return whether the pods have lost their quota: the next ones wait in Kueue, or are not created before their turn.
+    """Return whether Kueue has revoked the pods' quota, so that replacements must wait for another admission.
 
-    Where no pod is left, the `last_pod` names the Workload.
+    If no pod is left, `last_pod` identifies the Workload.
     """
     members = [member.pod for member in workload.members] or ([last_pod] if last_pod else [])
     groups = {
@@ -296,22 +297,22 @@ def has_lost_quota(ctx: Context, workload: ObservedGang, last_pod: pods.Pod | No
     if managed and deleted and kueue.WORKLOADS in ctx.known.store.served:
         return True
     asked = filter(None, (stored.get((workload.identity.namespace, name)) for name in named))
-    # A job says itself that it is suspended. A group of pods has only its Workload to say that it is on hold.
+    # A job shows its own suspension. For a plain pod group, only the Workload shows that it is on hold.
     return any(each.without_quota if each.name in groups else "Evicted" in each.true for each in asked)
 
 
 def _has_job_ended(ctx: Context, workload: ObservedGang) -> bool:
-    """Return whether Kueue says that the job of some pods has ended: an annotated gang has no owner that says so."""
+    """Return whether the pods' Kueue Workloads have all finished. A gang defined by annotations has no owner to check."""
     named = {member.pod.annotations.get(well_known.KUEUE_WORKLOAD, "") for member in workload.members}
     stored = [ctx.stored(kueue.WORKLOADS).get((workload.identity.namespace, name)) for name in named]
     return bool(stored) and all(each is not None and each.ended for each in stored)
 
 
 def _joining(ctx: Context, gang: TrackedGang, expired: bool) -> ObservedGang | None:
-    """Return what exists of a gang, if it has new pods that need not wait for the rest.
+    """Return the existing part of a gang if its new pods need not wait for the rest, otherwise None.
 
-    The rest took too long, or another controller holds it back: Kueue lets a Job that grows have as many of its new pods
-    as there is quota, and keeps its gate on the others.
+    They need not if the wait has `expired`, or if another controller gates the rest. For example, Kueue ungates only as
+    many pods of a growing Job as the quota allows.
     """
     workload, planned = gang.workload, gang.planned
     if workload.role_is_short and workload.gang is None:  # they would start without their segments
@@ -322,7 +323,7 @@ def _joining(ctx: Context, gang: TrackedGang, expired: bool) -> ObservedGang | N
 
 
 def _with_substitutes(ctx: Context, gang: TrackedGang, lost: int) -> ObservedGang | None:
-    """Return what runs of a Job with pods that fit in place of lost ones; None unless it then has its minimum."""
+    """Return a Job's running pods plus pending pods that fit in place of `lost` ones, or None if below the minimum."""
     if not (lost and gang.placement and _has_substitutes(gang)):
         return None
     if (present := running_parts.present(ctx.view, gang.workload, ctx.compiled)) is None:
@@ -335,9 +336,9 @@ def _with_substitutes(ctx: Context, gang: TrackedGang, lost: int) -> ObservedGan
 
 
 def _has_substitutes(gang: TrackedGang) -> bool:
-    """Return whether a Job has pods that had no capacity, and that do as well as its lost ones: it backs off before the next.
+    """Return whether a Job has unplaced pods that can replace its lost ones, which avoids the Job controller's back-off.
 
-    The first indices of an Indexed Job have no substitutes, since the others may work for them.
+    The first indices of an Indexed Job can't be substituted, because the other pods may be their workers.
     """
     workload, planned = gang.workload, gang.planned_pods
     living = {pod.uid: pod for pod in gang.pods if not pod.gone}
@@ -352,22 +353,22 @@ def _has_substitutes(gang: TrackedGang) -> bool:
 
 
 def _give_back(ctx: Context, gang: TrackedGang) -> Step[None]:
-    """Let a gang hold nothing of which no pod runs: it starts anew when it is complete."""
+    """Drop the plan and free all devices of a gang with no running pods. It is queued again once it is complete."""
     yield from transitions.drop_plan(ctx, gang)
     yield from transitions.cancel(ctx, gang)
     if not gang.workload.complete and any(not pod.gone for pod in gang.pods):
-        yield Report(gang, Topic.PLAN_DROPPED)  # its record still names the devices
+        yield Report(gang, Topic.PLAN_DROPPED)  # its GangPlacement still lists the devices
     yield Requeue(gang)
 
 
 def _any_left(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether a planned pod still runs or terminates: without one, the gang has no place that others depend on."""
+    """Return whether any planned pod is still running or terminating. If not, nothing ties the gang to its nodes."""
     planned = plan_members.pods_of(ctx.known, gang.workload.identity.namespace, gang.planned_pods)
     return any(not pod.finished for pod in planned)
 
 
 def _reserved_s(ctx: Context, gang: TrackedGang) -> float:
-    """Return for how long devices are reserved; a Job backs off before it replaces a pod, and other owners do not."""
+    """Return how many seconds a lost pod's devices stay reserved. Jobs get longer, because they back off before replacing."""
     if gang.placement is None or not gang.placement.gang.movable:
         return ctx.patience.missing_s
     backs_off = replacements.backs_off(gang.workload)
@@ -375,9 +376,9 @@ def _reserved_s(ctx: Context, gang: TrackedGang) -> float:
 
 
 def _planned_part(gang: TrackedGang) -> ObservedGang:
-    """Return a gang without pods that are in no plan: one that never ends has its own devices, which count as foreign.
+    """Return the gang restricted to the pods in its plan, with any validation problem cleared.
 
-    What the gang contradicts does not concern the pods that have their devices.
+    The problem does not affect pods that already have devices. A stuck pod outside the plan counts as foreign usage.
     """
     planned = gang.planned
     members = tuple(member for member in gang.workload.members if member.pod.uid in planned)

@@ -1,8 +1,8 @@
-"""Ends the start of a gang in which some pods did not get their devices from a device plugin.
+"""Repairs or aborts a gang's start when some pods did not get their devices from a device plugin.
 
-Another pod was bound first, or the kubelet rejected the pod. A pinned pod can't go to another node, so it has to be replaced.
-Where replacements fit beside the pods that are bound, these stay. Otherwise all pods are deleted, and the gang waits whole.
-A gang that has run before is left to `missing_pods`: its work would be lost.
+This happens when another pod is bound first, or the kubelet rejects the pod. A pinned pod can't move, so it must be
+replaced. If the replacements fit, the bound pods stay. Otherwise all pods are deleted and the whole gang waits again. A
+gang that has already run would lose work, so `missing_pods` handles it instead.
 """
 
 import math
@@ -19,8 +19,10 @@ from scheduler.objects.pods import Pod
 from scheduler.placement import placements
 
 ADMISSION_S = 60.0
-"""A kubelet admits or rejects a new pod within this time. A later rejection is of a pod that has run: after a reboot the
-kubelet admits its pods again, before the device plugin has registered.
+"""How long after binding a kubelet's rejection counts as a failed start.
+
+A later rejection concerns a pod that has run: after a reboot, the kubelet readmits its pods before the device plugin
+has registered.
 """
 
 
@@ -67,16 +69,16 @@ def _planned(ctx: Context, gang: TrackedGang) -> Iterator[Pod]:
 
 
 def _bound_at(ctx: Context, gang: TrackedGang, pod: Pod, now: float) -> float:
-    """Return when a pod came to its node, by the loop's clock; that may have been before this leader's time."""
+    """Return the loop time at which a pod was bound, estimated from its start time if this leader did not see it."""
     if (known := gang.startup.bound_at.get(pod.uid)) is not None:
         return known
     return now + min(0.0, ctx.seconds_until(pod.started)) if pod.started else now
 
 
 def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
-    """Return whether the leader before may have been waiting for replacements in a gang that this one has adopted.
+    """Guess whether an adopted gang was still waiting for replacements in its first start under the previous leader.
 
-    No object says whether a gang has ever been whole. One that lacks pods and is this young has little work to lose.
+    No object records whether a gang was ever complete. A recently bound gang that lacks pods has little work to lose.
     """
     planned = gang.startup.planned.values()
     is_young = all(now < bound_at + ctx.patience.bind_s for bound_at in gang.startup.bound_at.values())
@@ -84,14 +86,17 @@ def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
 
 
 def _outrun(ctx: Context, gang: TrackedGang) -> list[Pod]:
-    """Return the pinned pods that kube-scheduler refuses, and preempts nobody for, since their devices are gone."""
+    """Return the pinned pods that kube-scheduler refuses, without preempting, because their plugin devices were taken."""
     waiting = unbound_pods.ungated(gang) if gang.binding is not None else ()
     refused = (pod for pod in waiting if scheduler_signs.is_refused(pod) and not (pod.nominated or pod.loose))
     return [pod for pod in refused if plugin_capacity.shortage_of(ctx.known, pod)]
 
 
 def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: list[Pod], now: float) -> Step[None]:
-    """Delete pinned pods. Those that nobody would recreate get time for the other pod to end."""
+    """Evict the `outrun` pods, whose devices were taken, or the whole gang if it can't complete its first start.
+
+    Pods without a controller first wait `bind_s` for the devices to become free.
+    """
     assert gang.binding is not None
     asked, report = ctx.machine.held[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
     is_first_start = gang.startup.partial_since < math.inf or not gang.under_way
@@ -121,7 +126,7 @@ def _await_replacements(ctx: Context, gang: TrackedGang, bound: list[Pod], now: 
 
 
 def _rejected_at_start(gang: TrackedGang, minimum: int, now: float) -> list[Pod]:
-    """Return the new pods that their kubelets rejected, if too few are left and none of these is from an earlier start."""
+    """Return the pods that kubelets have just rejected, if that leaves a first start below `minimum`, else nothing."""
     planned, bound_at = gang.startup.planned.values(), gang.startup.bound_at
     new = (pod for pod in planned if now < bound_at.get(pod.uid, now) + ADMISSION_S)
     rejected = sorted((pod for pod in new if pod.rejected), key=lambda pod: pod.name)

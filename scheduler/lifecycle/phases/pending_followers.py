@@ -1,4 +1,4 @@
-"""Leaders that run before the pods which follow them exist: nodes are reserved for these, and the status says so."""
+"""Reserves nodes for follower pods that are created only after their leader runs, and reports the reservation."""
 
 from scheduler.gang import events
 from scheduler.gang.reservations import short_gangs
@@ -12,14 +12,14 @@ from scheduler.workloads import identities, operators
 
 
 def reserve_again(ctx: Context, now: float) -> Step[None]:
-    """Have nodes reserved again for the followers of adopted gangs, when the machine knows all that is taken."""
+    """Restore the node reservations for the followers of adopted gangs. Call this once all usage has been counted."""
     for gang in filter(_leads, list(ctx.registry.gangs.values())):
-        if not any(pod.phase == "Succeeded" for pod in ctx.all_stages(gang)):  # else they may have come and gone
+        if not any(pod.phase == "Succeeded" for pod in ctx.all_stages(gang)):  # else the followers may have finished
             yield Decide(events.FollowersAwaited(gang.key))
 
 
 def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
-    """Report what is reserved for the followers of a bound gang, or that they have not come; return whether it did."""
+    """Report the nodes reserved for a bound leader's followers, or that they never appeared. Return whether it reported."""
     holding, identity = ctx.holding(gang), gang.workload.identity
     if holding is None or not _leads(gang) or any(pod.deleting for pod in gang.pods):
         return False

@@ -18,19 +18,19 @@ from scheduler.workloads.observed_gangs import ObservedGang
 
 
 def step_writing(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Change nothing: the end of the write wakes the gang."""
+    """Only monitor a gang whose plan is being written. It is reconciled again when the write ends."""
     yield from monitor(ctx, gang, now)
 
 
 def step_running(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Follow the pods of a gang as they are replaced, added and bound."""
+    """Update a running gang's devices as its pods are replaced or added, and monitor their binding."""
     assert gang.workload.gang is not None
     yield from exchange(ctx, gang, gang.workload.gang, now)
     yield from monitor(ctx, gang, now)
 
 
 def monitor(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Report on a complete gang that has devices, to people and to the machine."""
+    """Monitor the binding and size of a gang that has devices, and update its eviction cost in the decision machine."""
     yield from bindings.watch(ctx, gang, now)
     yield from missing_pods.report_below_minimum(ctx, gang)
     yield from sync_eviction_cost(ctx, gang, now)
@@ -56,7 +56,7 @@ def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> 
 
 
 def _ask_for_all(ctx: Context, gang: TrackedGang, asked: gangs.Gang, decision: int, now: float) -> Step[None]:
-    """Ask for devices for all pods, and failing that for some; `decision` is the one by which the gang runs."""
+    """Request devices for all pods of a running gang, or failing that for some. `decision` numbers its current placement."""
     uids, retry = gang.uids, gang.unwritten and not ctx.registry.postponed(gang, now)
     busy = gang.busy(uids, ctx.running(gang), retry)
     yield Decide(events.GangChanged(asked, gang.stays(uids, retry), busy, overdue=bool(busy) and retry))
@@ -66,12 +66,12 @@ def _ask_for_all(ctx: Context, gang: TrackedGang, asked: gangs.Gang, decision: i
     elif (retry and (yield from _release_unwritten(ctx, gang, now))) or not set(uids) <= set(gang.ranked):
         yield from _grow_partly(ctx, gang, replace(gang.workload, gang=asked), now)
         yield from missing_pods.expire_unusable(ctx, gang, now)
-    elif gang.unwritten:  # the replacements had the places of lost pods, and can't have them any more
+    elif gang.unwritten:  # the replacements can no longer use the devices of the lost pods
         yield from missing_pods.expire_unusable(ctx, gang, now)
 
 
 def resume_write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Write the rest of a plan whose writing has failed halfway, once the pause after that is over."""
+    """Resume a plan write that failed halfway, once its back-off has expired."""
     begun = gang.state is tracked_gangs.State.WRITING and gang.settled
     if begun and gang.plan is not None and not ctx.registry.postponed(gang, now):
         yield Do(Task.RESUME_WRITE, gang)
@@ -85,14 +85,14 @@ def grow_plannable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def sync_eviction_cost(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Let the machine know what an eviction of a gang would cost."""
+    """Send the decision machine the gang's terminating state, disruption budgets and last checkpoint."""
     yield from sync_terminating(ctx, gang, now)
     yield Do(Task.SYNC_BUDGETS, gang)
     yield from sync_checkpoint(ctx, gang, now)
 
 
 def sync_checkpoint(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Let the machine know how much work a running gang would lose now."""
+    """Send the decision machine the age of the gang's newest checkpoint, which determines the work that an eviction loses."""
     holding = ctx.holding(gang)
     if holding is None:  # its binding has just been given up
         return
@@ -107,9 +107,9 @@ def sync_checkpoint(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Let the machine know whether the devices of a gang are about to be free, and whether an eviction would free them.
+    """Update in the decision machine whether the gang's devices are about to be free, and whether it can be preempted.
 
-    They are not about to be free where its operator restarts it.
+    The devices are not about to be free if the gang's operator restarts it.
     """
     holding = ctx.holding(gang)
     if holding is None:
@@ -122,7 +122,7 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Let the machine know whether a gang may not be preempted for now: its pods would hang, or its cooldown lasts."""
+    """Update in the decision machine whether the gang is exempt from preemption, by a cooldown or because its pods hang."""
     holding = ctx.holding(gang)
     if holding is None:
         return
@@ -133,9 +133,9 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _may_stay_short(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether all pods that lack devices have lost their node, and no controller replaces them.
+    """Return whether all pods without devices are ownerless pods bound to removed nodes.
 
-    They can't go to another node. So nobody is preempted before somebody has created others.
+    Such pods can't move, so nothing is preempted for them until a user recreates them.
     """
     had = set(gang.ranked)
     new = [pod for pod in gang.pods if pod.uid not in had]
@@ -143,9 +143,12 @@ def _may_stay_short(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def _regain_minimum(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> Step[bool]:
-    """Let a gang that had no capacity for all its pods fill the gaps first; return whether that settles it for now.
+    """Restore the minimum of a partially placed elastic gang before it requests all pods.
 
-    Asked for all pods, the machine would evict a gang below its minimum that has capacity only to restart with a part.
+    Return whether that handled it.
+
+    Given the full request, the decision machine would evict a gang below its minimum, only to restart it with part of
+    its pods.
     """
     seen, had = gang.workload, len(gang.ranked)
     staying = set(gang.ranked).intersection(gang.uids)
@@ -163,7 +166,7 @@ def _regain_minimum(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: flo
 
 
 def _grow_partly(ctx: Context, gang: TrackedGang, seen: ObservedGang, now: float) -> Step[None]:
-    """Let those new pods join that fit, if need be by preemption; the next come when these are written."""
+    """Add as many new pods to a running gang as fit, preempting if none does. More can join after these are written."""
     if gang.sheds(seen):
         return
     part = fitting = partial_growths.find(ctx.machine, gang, seen)
@@ -174,9 +177,9 @@ def _grow_partly(ctx: Context, gang: TrackedGang, seen: ObservedGang, now: float
 
 
 def _release_unwritten(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
-    """Give back what a gang got to grow and could not have, as from a pod that hangs; return whether it did.
+    """Give up devices that were granted for growth but could not be written, and return whether there were any.
 
-    The new pods then ask as if they had just come, and may preempt others.
+    For example, a stuck pod still holds them. The new pods then request devices from scratch, and may preempt.
     """
     written = gang.planned
     running = [member for member in gang.workload.members if member.pod.uid in written]

@@ -12,7 +12,7 @@ from scheduler.lifecycle.views import write_checks
 
 
 def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Submit a gang, unless it has its devices or gets them from kube-scheduler."""
+    """Submit a new gang to the queue, unless it can be adopted or kube-scheduler allocates its devices."""
     workload = gang.workload
     if workload.evicted or (yield from adoptions.adopt(ctx, gang, now)) or ctx.view.left_alone(workload):
         return
@@ -24,9 +24,9 @@ def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def step_queued(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Keep the machine's copy of a gang up to date, and report why it waits if it has lacked pods until now."""
+    """Update a queued gang in the decision machine, and report why it waits if it has just become complete again."""
     assert gang.workload.gang is not None
-    if not gang.has_old_pods:  # nobody is preempted for pods that are about to go
+    if not gang.has_old_pods:  # do not preempt on behalf of evicted pods
         yield Decide(events.GangChanged(gang.workload.gang))
     if gang.regained():
         yield Report(gang, Topic.STILL_WAITING)
@@ -47,9 +47,9 @@ def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Find other devices for pods that differ from those for which some were reserved; without capacity it holds none.
+    """Replace a reservation that does not match the gang's actual pods, or drop it and requeue the gang if they don't fit.
 
-    The machine takes a reservation for Kueue as the place of a gang that runs, and would leave it to the gang for good.
+    The decision machine treats a Kueue reservation like a running gang's placement, and would never expire it.
     """
     asked = gang.workload.gang
     assert asked is not None

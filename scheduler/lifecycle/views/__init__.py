@@ -1,1 +1,1 @@
-"""What the cluster shows of one gang: its pods, what runs of it, which nodes refused it, and its placement as a plan."""
+"""Views of one gang that are derived from the cache: its pods, its running part, refusing nodes, and its plan."""

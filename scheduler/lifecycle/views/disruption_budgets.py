@@ -1,6 +1,6 @@
-"""How many PodDisruptionBudgets the eviction of a whole gang would break now.
+"""Evaluates which PodDisruptionBudgets the eviction of a whole gang would violate.
 
-A pod that autoscalers let stay, or that YuniKorn evicts last, counts as if it had a budget of its own.
+A pod that opts out of eviction by autoscalers, or that YuniKorn evicts last, counts as having a budget of its own.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -11,15 +11,15 @@ from scheduler.workloads import operators, well_known
 
 
 def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
-    """Return how many budgets of a namespace allow fewer disruptions than there are pods to go."""
+    """Count the budgets that evicting all `members` would violate, plus one if any member opts out of eviction."""
     several = list(members)
     return sum(counted(budget, several) > allowed(budget) for budget in budgets) + any(map(asks_to_stay, several))
 
 
 def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[pods.Pod]) -> list[str]:
-    """Return the names of the budgets, of all by namespace and name, that do not let the running ones of some pods go.
+    """Return the names of the budgets that forbid evicting the running pods among `members`.
 
-    The Eviction API asks no budget about a pod that is Pending.
+    Pending pods are ignored, as in the Eviction API.
     """
     running = [pod for pod in members if pod.node and not pod.deleting and pod.phase != "Pending"]
     own = ((name, budget) for (space, name), budget in budgets.items() if running and space == running[0].namespace)
@@ -27,7 +27,7 @@ def forbidding(budgets: Mapping[tuple[str, str], JsonObject], members: Sequence[
 
 
 def asks_to_stay(pod: pods.Pod) -> bool:
-    """Return whether a pod asks autoscalers or another scheduler to let it stay, or is a sandbox that somebody uses."""
+    """Return whether a pod opts out of eviction by autoscalers or another scheduler, or is a sandbox in use."""
     if pod.gone:
         return False
     if pod.annotations.get(well_known.DO_NOT_DISRUPT, "false") != "false":
@@ -40,19 +40,14 @@ def asks_to_stay(pod: pods.Pod) -> bool:
 
 
 def counted(budget: JsonObject, members: Iterable[pods.Pod]) -> int:
-    """Return how many of some pods use up a budget when they are evicted."""
+    """Count the `members` whose eviction would use one of the budget's allowed disruptions."""
     return sum(_is_protected(pod, budget) for pod in _covered(budget, members) if not pod.gone)
 
 
 def corrected(budget: JsonObject, present: Iterable[pods.Pod], evicted: Container[str]) -> JsonObject:
-    """Return a budget as its controller will write it, once that has seen which pods have to leave.
+    """Return the budget with `disruptionsAllowed` lowered for evictions that its controller has not seen yet.
 
-    Parameters
-    ----------
-    present : iterable of Pod
-        All pods of the namespace.
-    evicted : container of str
-        UIDs of those that are evicted now.
+    `present` has all pods of the namespace, and `evicted` the UIDs of the pods that are being evicted.
     """
     status = budget.get("status") or {}
     most, covered = int(status.get("disruptionsAllowed") or 0), _covered(budget, present)
@@ -65,10 +60,10 @@ def corrected(budget: JsonObject, present: Iterable[pods.Pod], evicted: Containe
 
 
 def _covered(budget: JsonObject, members: Iterable[pods.Pod]) -> list[pods.Pod]:
-    """Return the pods that a budget is about, less those whose eviction the API server has taken from it already."""
+    """Return the `members` that the budget selects, except those already listed in its `status.disruptedPods`."""
     selector = (budget.get("spec") or {}).get("selector")
     if selector is None:
-        return []  # one without a selector is about no pod, an empty selector about all
+        return []  # a missing selector matches no pod, and an empty selector matches all
     wanted = tuple(node_selection.label_requirements(selector))
     granted = (budget.get("status") or {}).get("disruptedPods") or ()
     selected = (pod for pod in members if all(entry.holds(pod.labels.get(entry.key)) for entry in wanted))
@@ -76,7 +71,7 @@ def _covered(budget: JsonObject, members: Iterable[pods.Pod]) -> list[pods.Pod]:
 
 
 def _is_protected(pod: pods.Pod, budget: JsonObject) -> bool:
-    """Return whether the eviction of a pod uses up a budget; one that is not ready may always go if the budget says so."""
+    """Return whether evicting the pod counts against the budget. `unhealthyPodEvictionPolicy` can exempt unready pods."""
     status = budget.get("status") or {}
     healthy, desired = int(status.get("currentHealthy") or 0), int(status.get("desiredHealthy") or 0)
     always = (budget.get("spec") or {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow"
@@ -84,7 +79,7 @@ def _is_protected(pod: pods.Pod, budget: JsonObject) -> bool:
 
 
 def allowed(budget: JsonObject) -> int:
-    """Return the disruptions that are left; none before the controller has looked at the budget as it is now."""
+    """Return the budget's `disruptionsAllowed`, or 0 if its controller has not observed the current generation."""
     status = budget.get("status") or {}
     seen = int(status.get("observedGeneration") or 0) >= int(budget["metadata"].get("generation") or 0)
     return int(status.get("disruptionsAllowed") or 0) if seen else 0

@@ -1,4 +1,4 @@
-"""Derives the gangs of an identity from the mirror: their pods, what these ask for, and the rules between them."""
+"""Derives gangs from the mirror: their pods, the pods' requests, and the constraints between them."""
 
 import contextlib
 import functools
@@ -32,23 +32,26 @@ from scheduler.workloads import (
 from scheduler.workloads.groups import batch_pod_groups, group_objects
 
 MOST_ODD = 32
-"""So many waiting pods of a group are left out, one after the other, until the rest fill whole segments."""
+"""The maximum number of waiting pods that are dropped, one at a time, so that the rest fill whole segments."""
 
 
 @dataclass(slots=True, eq=False)
 class GangView:
-    """Reads gangs from a world."""
+    """Derives gangs and pod requests from the cluster cache."""
 
     known: world.World
 
     def context(self, compiled: fleet.Compiled) -> framework.Context:
-        """Return what the node rules read."""
+        """Return the context for evaluating node rules."""
         return framework.Context(self.known, compiled, self.objects)
 
     def see(
         self, identity: observed_gangs.Identity, compiled: fleet.Compiled, without: Container[str] = ()
     ) -> Iterator[observed_gangs.ObservedGang]:
-        """Yield the gangs of an identity, without some pods by UID; pods that ask for none of our devices make none."""
+        """Yield a gang for each stage of `identity`, ignoring the pod UIDs in `without`.
+
+        Pods that request none of Muster's devices form no gang.
+        """
         with self.known.unchanged():
             seen = list(self._see(identity, compiled, without))
         yield from seen
@@ -76,12 +79,12 @@ class GangView:
                 yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
 
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
-        """Return a gang without its waiting pods that can't be planned; None if there are none, or it can't be read anyhow."""
+        """Return the gang without its unplannable waiting pods, or None if it has none or is unusable even without them."""
         first = identities.base(identity)
         waiting = [pod for pod in self.known.gangs.members(first.key) if not (pod.node or pod.gone)]
         unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
         rest = sorted((pod for pod in waiting if not (pod.released or pod.uid in unable)), key=_by_name)
-        # Pods with segments are left out first: those of other roles have no part in an odd number.
+        # Drop pods with segments first, because pods of other roles can't cause an incomplete segment.
         rest = sorted(rest, key=lambda pod: names.SEGMENT_SIZE in pod.annotations)[-MOST_ODD:]
         if not (unable or rest):
             return None
@@ -92,7 +95,7 @@ class GangView:
             unable.add(rest.pop().uid)  # it fills no segment
 
     def group_problem(self, pod: pods.Pod, compiled: fleet.Compiled) -> str:
-        """Say why a pod of the PodGroup of a pod can't be planned; "" where all can."""
+        """Return why some pod in this pod's PodGroup can't be planned, or "" if all can."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
         members = self.known.gangs.members(identity.key) if identity is not None else []
         asked = functools.partial(self.submitted, compiled=compiled)
@@ -100,7 +103,7 @@ class GangView:
         return next(filter(None, (roles.problem(other, asked) for other in own)), "")
 
     def _is_plannable(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
-        """Return whether what a pod asks for is there and can be read, and no other controller holds the pod back."""
+        """Return whether the pod's claims exist and are valid, and no other controller gates the pod."""
         try:
             self.submitted(pod, compiled)
         except ValueError:
@@ -110,7 +113,7 @@ class GangView:
     def _ignored(
         self, identity: observed_gangs.Identity, members: list[pods.Pod]
     ) -> Iterator[observed_gangs.ObservedGang]:
-        """Yield a refusal where pods that take no devices of ours ask for something that no scheduler would give them."""
+        """Yield an invalid gang if pods that Muster does not place request something that no scheduler would honour."""
         if problem := next(filter(None, (ownership.barred(pod, self.known) for pod in members if not pod.gone)), ""):
             yield _refused(identity, members, f"{identity.where}: {problem}")
             return
@@ -124,7 +127,7 @@ class GangView:
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
             if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.known)]:
                 if not any(ownership.planned_requests(pod, self.known) for pod in unmanaged):
-                    return  # their claims are not known yet
+                    return  # their claims are not in the cache yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
             elif any(ownership.asks_plugin(pod, self.known) for pod in members):
@@ -136,7 +139,7 @@ class GangView:
             yield _refused(identity, members, problem)
 
     def without_level(self, identity: observed_gangs.Identity) -> tuple[group_objects.PodGroup, pods.Pod] | None:
-        """Return a PodGroup whose required level nobody keeps, and its first pod: kube-scheduler places all of them."""
+        """Return a PodGroup and its first pod if its topology requirement is ignored because Muster places none of its pods."""
         members = self.known.gangs.members(identity.key)
         living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
         group = batch_pod_groups.of(living[0], self.objects) if living else None
@@ -149,12 +152,15 @@ class GangView:
         return (group, living[0]) if has_level and not self.misses_pods(identity, members) else None
 
     def misses_pods(self, identity: observed_gangs.Identity, members: list[pods.Pod]) -> bool:
-        """Return whether pods are still to come, which may ask for devices: those of a driver or a head are there first."""
+        """Return whether more pods are expected.
+
+        They may request devices even if the driver or head pod, created first, does not.
+        """
         seen = recognition.recognize(identity, members, self.objects, lambda pod: requests.PodRequest(pod.cpu_milli))
         return any(each.missing for each in seen)
 
     def strays(self, identity: observed_gangs.Identity) -> list[pods.Pod]:
-        """Return the pods that were gated in vain: none of their claims is ours, or others have got the devices for them."""
+        """Return the needlessly gated pods: Muster manages none of their claims, or they share another pod's allocated claim."""
         members = self.known.gangs.members(identity.key)
         gated = [pod for pod in members if names.GATE in pod.gates and pod.has_devices]
         served = bool(gated) and shared_claims.all_served(members, self.known)
@@ -165,13 +171,13 @@ class GangView:
         ]
 
     def companions(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
-        """Return the living pods of a gang that ask for no devices."""
+        """Return the gang's live pods that request no devices."""
         return [pod for pod in self.known.gangs.members(workload.identity.key) if not (pod.has_devices or pod.gone)]
 
     def unranked(
         self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
     ) -> list[pods.Pod]:
-        """Return the pods that only our gate holds, and for which no stage has a rank; none while ranks are not known."""
+        """Return the pods that have only Muster's gate but belong to no stage in `seen`. Empty while a stage can't be read."""
         if not seen or any(stage.gang is None for stage in seen):
             return []
         ranked = {member.pod.uid for stage in seen for member in stage.members}
@@ -184,17 +190,11 @@ class GangView:
         ]
 
     def left_alone(self, workload: observed_gangs.ObservedGang) -> bool:
-        """Return whether a lone pod gets its devices from kube-scheduler."""
+        """Return whether the workload is a standalone pod whose devices kube-scheduler allocates."""
         return workload.lone and ownership.left_alone(workload.members[0].pod, self.known)
 
     def wanted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
-        """Return what a pod asks for.
-
-        Raises
-        ------
-        ValueError
-            It can't be planned; the message says why.
-        """
+        """Return a pod's resource request and node constraints. Raise `ValueError` with the reason if it can't be planned."""
         filtered = functools.partial(registry.filter_nodes, context=self.context(compiled))
         return dynamic_resources.request_of(pod, filtered, self.known)
 
@@ -211,13 +211,14 @@ class GangView:
         return False
 
     def awaits_devices(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> bool:
-        """Return whether a gang, read anew, asks for a class of which no node publishes a device."""
+        """Derive the gang again, and return whether it requests a DeviceClass for which no node publishes a device."""
         stages = list(self.see(identities.base(identity), compiled))
-        own = [stage for stage in stages if stage.identity == identity] or stages  # its stage can't be told apart now
+        # the stages can't be distinguished now
+        own = [stage for stage in stages if stage.identity == identity] or stages
         return any(stage.unpublished for stage in own)
 
     def unpublished(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> list[str]:
-        """Return the classes without any published device, if the problem of a gang is a request that only these serve."""
+        """Return the DeviceClasses without published devices that make the gang invalid, or nothing if it has another problem."""
         own = workload.error
         if not (isinstance(own, needs.RequestError) and own.passing):
             return []
@@ -232,7 +233,7 @@ class GangView:
         return []
 
     def _empty_classes(self, pod: pods.Pod, where: str) -> list[str]:
-        """Return the classes of the request that `needs.place` names so, if all of them exist and have no device."""
+        """Return the DeviceClasses of the request at `where` (see `needs.place`) if all exist but match no device."""
         classes, catalog = self.known.device_classes(), self.known.live.catalog()
         with contextlib.suppress(needs.RequestError, device_catalog.SelectorError):
             specs = pod_requests.asked(pod, self.known.store["claims"], self.known.store["templates"])
@@ -246,12 +247,12 @@ class GangView:
         return []
 
     def offered(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest | None:
-        """Return what a pod asks of nodes that kube-scheduler offers for it, None where that is nothing of ours.
+        """Return a pod's request for an extender call, without node constraints, or None if it needs none of Muster's devices.
 
         Raises
         ------
         ValueError
-            It can't be planned; the message says why.
+            The pod can't be planned. The message gives the reason.
         """
         catalog = self.known.live.catalog()
         if pod.plugin_devices and not (pod.claims or catalog.plugged):
@@ -263,14 +264,14 @@ class GangView:
         return replace(self.wanted(pod, compiled), nodes=node_admission.EVERYWHERE, caps=(), resources=())
 
     def submitted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
-        """Return what a pod asks for, once there are claims to write it into.
+        """Return a pod's request for queueing, after checking that its claims exist and that the node rules admit it.
 
         Raises
         ------
         NotYet
-            A claim of it is not made yet, or not seen.
+            A claim of the pod has not been created or is not in the cache yet.
         RequestError
-            It asks by an extended resource, so that there is no claim to write into.
+            The pod requests an extended resource, so there is no claim to allocate.
         """
         ownership.check_claims(pod, self.known)
         is_unpinnable = pod.uid and not (pod.node or pod.gone or ownership.is_gated_for_plugin(pod, self.known))
@@ -290,7 +291,7 @@ class GangView:
         return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
 
     def tenant(self, workload: observed_gangs.ObservedGang) -> str:
-        """Return whose a gang is that can't be read now."""
+        """Return a workload's tenant from its pods, owner and namespace. This works even if no gang can be derived."""
         identity = workload.identity
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
         above = self.known.store["namespaces"].get(("", identity.namespace)) or {}
@@ -299,7 +300,7 @@ class GangView:
         return tenants.of(identity.namespace, above, named, owner, self.known.may_name)
 
     def tenant_of(self, pod: pods.Pod) -> str:
-        """Return whose a pod is whose gang has no devices: its owner, its queue or its PodGroup may say it."""
+        """Return the tenant of a pod whose gang holds no devices. Its owner, queue or PodGroup may name the tenant."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name))
         if identity is not None:
             with contextlib.suppress(ValueError):  # its gang is refused for that
@@ -308,11 +309,11 @@ class GangView:
         return self.known.tenant(pod.namespace, pod.labels.get(names.TENANT, ""))
 
     def owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
-        """Return the object that describes a gang; empty where there is none."""
+        """Return the API object that defines the gang, such as its Job, or an empty mapping."""
         return operators.of(identity).described(identity, self.objects)
 
     def unmade_claims(self, workload: observed_gangs.ObservedGang) -> Iterator[claims.Spec]:
-        """Yield what the claims ask for that the claim controller has still to make for the pods of a gang."""
+        """Yield the template spec of each ResourceClaim that has not been created yet for the gang's pods."""
         templates = self.known.store["templates"]
         for pod in (member.pod for member in workload.members):
             for ref in pod.claims:
@@ -321,7 +322,7 @@ class GangView:
 
     @property
     def objects(self) -> outlines.Objects:
-        """Return what operators read of the cluster."""
+        """Return the read-only view of the cache that operator integrations use."""
         return mirrored_objects.MirroredObjects(self.known)
 
 
@@ -330,7 +331,7 @@ def _by_name(pod: pods.Pod) -> list[str | int]:
 
 
 def _refused(identity: observed_gangs.Identity, members: list[pods.Pod], problem: str) -> observed_gangs.ObservedGang:
-    """Return pods that Muster does not place as a gang with a problem, which is said of the first of them."""
+    """Return an invalid gang that reports `problem` on the first live pod of `members`."""
     first = next(pod for pod in members if not pod.gone)
     owner = first.owner if first.owner.uid else pods.Owner("v1", "Pod", first.name, first.uid)
     return observed_gangs.ObservedGang(
@@ -348,7 +349,7 @@ def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:
 
 
 def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:
-    """Call levels as the fleet calls them; unknown ones stay as they were written, to be refused by name."""
+    """Translate a gang's topology level names to the cluster's own names. Unknown names stay, so that errors quote them."""
     constraints = (gang.constraint, *(each.constraint for each in gang.roles))
     named = {level for each in constraints for level in (each.required, each.preferred)}
     others = any(each.segment or each.spread or each.followers for each in gang.roles)

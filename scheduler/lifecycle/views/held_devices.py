@@ -1,4 +1,4 @@
-"""Which devices the pods of a gang have already, by their allocated claims or their nodes' device plugins."""
+"""Reconstructs which devices a gang's pods already hold, from their allocated claims or device plugin requests."""
 
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from scheduler.workloads import observed_gangs, plans
 
 
 def claims_of(known: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
-    """Return the claims of a pod that exist, by their own names; without those that it only borrows."""
+    """Return the pod's existing ResourceClaims by name, except shared claims that are accounted to another pod."""
     lent = shared_claims.borrowed(pod, known)
     named = ((ref.claim, known.claim(pod.namespace, ref.claim)) for ref in pod.claims if ref.claim)
     return {name: claim for name, claim in named if claim is not None and name not in lent}
@@ -20,7 +20,7 @@ def claims_of(known: world.World, pod: pods.Pod) -> dict[str, claims.Claim]:
 def grants(
     known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> tuple[snapshots.Grant, ...] | None:
-    """Return what the gang's pods hold, by rank; None unless every one of them has all its claims allocated."""
+    """Return the grants that the gang's pods already hold, in rank order, or None unless every pod has its devices."""
     if workload.gang is None or len(workload.members) < workload.gang.minimum:
         return None
     asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
@@ -36,9 +36,9 @@ def grants(
 def grant_of(
     known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
-    """Return what a pod holds, None unless all its claims are allocated on one node of the fleet, or a plugin serves it."""
+    """Return the node and devices that a pod already holds, through fully allocated claims or a device plugin, or None."""
     if shared_claims.holder(pod, known) is not None:
-        return None  # what it uses is counted with the other pod
+        return None  # the shared claim is accounted to the other pod
     if pod.plugin_devices and (of_plugin := _of_plugin(known, pod, asked, compiled)) is not None:
         return of_plugin
     own = claims_of(known, pod)
@@ -62,7 +62,7 @@ def grant_of(
 def _of_plugin(
     known: world.World, pod: pods.Pod, asked: requests.PodRequest, compiled: fleet.Compiled
 ) -> snapshots.Grant | None:
-    """Return what a pod holds of the device plugin on the node to which it is bound or pinned."""
+    """Return the grant for a pod's device plugin resources on the node to which it is bound or pinned, or None."""
     row, machine = compiled.topology.row.get(pod.place), known.live.machine(pod.place)
     if pod.gone or row is None or machine is None:
         return None
@@ -72,7 +72,7 @@ def _of_plugin(
 
 
 def standing(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
-    """Return the plan that a gang's allocated claims amount to."""
+    """Reconstruct a gang's plan from its already allocated claims."""
     planned = []
     for member in workload.members:
         own = claims_of(known, member.pod).values()
@@ -87,14 +87,14 @@ def standing(known: world.World, workload: observed_gangs.ObservedGang, compiled
 
 
 def _has_only_nics(claim: claims.Claim) -> bool:
-    """Return whether a claim has only NICs of a network driver: it holds these by itself, and no grant has them."""
+    """Return whether a claim holds only NICs of a network driver. Such a claim is accounted separately from grants."""
     return bool(claim.rows) and all(row.driver in vendors.NICS for row in claim.rows or ())
 
 
 def unplugged(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
-    """Return whether a pod has lost its node: that left the cluster, or closed without devices before the pod was bound.
+    """Return whether a pod's node was removed, or became unschedulable and lost the pod's devices before binding.
 
-    A closed node may open again: a pod that nobody would make anew waits for that.
+    The second case does not apply to a pod without a controller, which waits for the node to recover.
     """
     place = pod.place
     if not place or known.live.node(place) is None:
@@ -104,7 +104,7 @@ def unplugged(known: world.World, pod: pods.Pod, compiled: fleet.Compiled) -> bo
 
 
 def hidden(known: world.World, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
-    """Return a node, still there, that does not publish the devices with which a pod runs or was released, "" for none."""
+    """Return an existing node that no longer publishes the devices of a running or ungated pod of the gang, or ""."""
     there = (member.pod for member in workload.members if known.live.node(member.pod.place))
     held = (pod for pod in there if not (pod.finished or unplugged(known, pod, compiled)))
     return next((pod.place for pod in held if _unpublished(known, pod, compiled)), "")

@@ -1,4 +1,4 @@
-"""When a gang last wrote a checkpoint, as its pods and owners say."""
+"""Reads the time of a gang's last checkpoint from the annotations of its pods and owners."""
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
@@ -9,16 +9,16 @@ from scheduler.model import names
 from scheduler.workloads import observed_gangs, outlines
 
 NEWER_S = 1.0
-"""A checkpoint that is later by less is the one that was reported: the clocks of machine and cluster drift."""
+"""How much later than the last recorded checkpoint a time must be to count as new. This absorbs clock drift."""
 
 
 def newest_s(notes: Iterable[Mapping[str, str]]) -> float:
-    """Return when the newest was written, in seconds since 1970; minus infinity where none is named.
+    """Return the latest checkpoint time in the given annotations as Unix time, or minus infinity if there is none.
 
     Raises
     ------
     ValueError
-        One of the annotations is no time; the argument is its text.
+        An annotation is not a valid timestamp. The argument is its value.
     """
     newest = -math.inf
     for text in {each[names.CHECKPOINT] for each in notes if names.CHECKPOINT in each}:

@@ -12,9 +12,9 @@ OTHERS = frozenset(
 
 
 def would_end(rejection: reasons.Rejection, tree: trees.CompiledTree) -> bool:
-    """Return whether a refusal would end with more nodes.
+    """Return whether adding nodes would resolve a rejection.
 
-    It would not where the pods have to share one node, and are too many for an empty one.
+    It would not if the pods must share one node and don't fit even on an empty one.
     """
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL and rejection.level in levels.OF_CLOUDS:
         return True

@@ -1,4 +1,4 @@
-"""Which claims still have the devices of a plan: what a gang gave back stays allocated until its last pod is gone."""
+"""Finds the claims and pods that still occupy a plan's devices. Freed devices stay allocated until their pods are gone."""
 
 import math
 from collections.abc import Iterable
@@ -14,7 +14,7 @@ from scheduler.workloads import plans
 
 
 class Holder(NamedTuple):
-    """A claim that has devices of a node, as the mirror has it; or without a claim, a pod that has those of a plugin."""
+    """An occupant of devices on a node: a claim, or a pod with device plugin resources if `claim` is None."""
 
     node: str
     key: mirror.Key
@@ -22,7 +22,7 @@ class Holder(NamedTuple):
 
 
 def holders(known: world.World, new: plans.Plan) -> list[Holder]:
-    """Return the claims that have a device which a plan gives to another, and the pods that have to end before it fits."""
+    """Return the other claims, and the terminating device plugin pods, that still occupy devices which the plan needs."""
     ending = (pod for each in plugin_capacity.shortages(known, new) if each.passing for pod in each.holders)
     return [*_claims(known, new), *(Holder(pod.place, (pod.namespace, pod.name), None) for pod in ending)]
 
@@ -47,9 +47,10 @@ def _claims(known: world.World, new: plans.Plan) -> list[Holder]:
 
 
 def _crowding(known: world.World, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
-    """Return the claims that have to go before some shares fit on their GPUs, beside all that stay.
+    """Return the claims that must be deallocated before the `wanted` GPU shares fit.
 
-    Those of pods that end, where that suffices. Otherwise the deletion of pods that have to leave was not seen yet.
+    These are the claims of terminating pods if they free enough. Otherwise claims outside all plans are included,
+    because the deletion of their evicted pods has not been observed yet.
     """
     crowding: set[mirror.Key] = set()
     for device in {row.device for row in wanted if row.share_id}:
@@ -73,19 +74,19 @@ def _rows(holder: Holder) -> tuple[claims.Allocation, ...]:
 
 
 def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
-    """Return what some rows have of a GPU as shares."""
+    """Return the total share of `device` in the allocation results `rows`, in milli-GPUs."""
     return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
 
 
 def users(known: world.World, holding: list[Holder]) -> list[pods.Pod]:
-    """Return the pods of some holders."""
+    """Return the existing pods that use the given holders' devices."""
     several = (known.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in holding)
     keys = dict.fromkeys(key for own in several for key in own)
     return [pod for pod in map(known.pod, keys) if pod is not None]
 
 
 def overlap(held: claims.AllocatedHolding, other: claims.AllocatedHolding) -> bool:
-    """Return whether two holders can't have their devices at the same time."""
+    """Return whether two allocations on one node conflict over a GPU, partition, NIC or accelerator."""
     if held.nic_mask & other.nic_mask or set(held.accelerators) & set(other.accelerators):
         return True
     mine, theirs = held.by_gpu, other.by_gpu
@@ -98,12 +99,15 @@ def overlap(held: claims.AllocatedHolding, other: claims.AllocatedHolding) -> bo
 
 
 def _held(allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology) -> claims.AllocatedHolding:
-    """Return what a claim has of a machine, devices that it does not publish any more left out."""
+    """Return the devices that an allocation holds on a node, ignoring devices that the node no longer publishes."""
     known = claims.published(machine)
     return claims.held(machine, [row for row in allocated if row.pool == machine.name and row.device in known])
 
 
 def free_at(known: world.World, new: plans.Plan) -> float:
-    """Return when the last grace period ends of the pods that have devices of a plan, by the wall clock; infinite for never."""
+    """Return the Unix time by which the pods that occupy the plan's devices should have terminated.
+
+    The result is infinity if one of them is not terminating, or if there are none.
+    """
     ends = (timestamps.seconds(pod.ends) if pod.ends else math.inf for pod in users(known, holders(known, new)))
     return max(ends, default=math.inf)

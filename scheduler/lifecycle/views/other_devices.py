@@ -1,4 +1,4 @@
-"""Whether a gang that waits for devices of pods that end could start on others that became free meanwhile."""
+"""Checks whether a gang that waits for the devices of terminating pods could start on other devices instead."""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -11,7 +11,10 @@ from scheduler.workloads import plans
 Names = tuple[str, ...]
 
 NEAR_S = 120.0
-"""A gang that is late waits so long for its place rather than lie farther apart. New nodes seldom come sooner."""
+"""How long a blocked gang waits for its planned devices before it accepts a less compact placement.
+
+New nodes seldom arrive sooner.
+"""
 
 
 def find(
@@ -22,22 +25,21 @@ def find(
     others: Collection[tracked_gangs.TrackedGang],
     unbegun: Mapping[object, plans.Plan | None] | None = None,
 ) -> Names | None:
-    """Return which gangs have to yield so that the pods that are not written yet fit on other devices; None if they don't.
+    """Check whether a gang's unwritten pods fit on other devices, and return the gangs that must yield reservations.
+
+    The result is empty if no gang must yield, and None if the pods don't fit. While `gang.stays_near`, the new
+    placement must be as compact as the planned one.
 
     Parameters
     ----------
     stands : Plan or None
-        What is written of the gang: its pods run, and stay where they are.
+        The part of the gang's plan that is already written. Its pods stay where they are.
     occupied : collection of str
-        Nodes where other pods have devices of the gang.
+        The nodes on which other pods still hold the gang's devices.
     others : collection of TrackedGang
-        Those that have devices and no pods for them yet may yield, if they are less important.
+        Lower-priority gangs among these may yield devices that no pod uses yet.
     unbegun : Mapping, optional
-        As in `Executor`: gangs of which nothing is written yet may yield too.
-
-    Notes
-    -----
-    The pods will be as near to each other as planned while the gang `stays_near`.
+        See `Executor`. Gangs whose first write has not begun may yield too.
     """
     if gang.plan is None or gang.key not in machine.held:
         return None
@@ -45,7 +47,7 @@ def find(
     planned, room = holding.placement, machine.open_to(holding.gang).copy()
     written = {pod.uid for pod in stands.pods} if stands is not None else set()
     kept = {rank: grant for rank, grant in enumerate(planned.grants) if gang.ranked[rank] in written}
-    if stands is None:  # what it does not wait for it may have again
+    if stands is None:  # the gang may reuse its grants on nodes that are not occupied
         pairs = zip(gang.plan.pods, planned.grants, strict=True)
         bulk.release_all(room, [grant for pod, grant in pairs if pod.node not in occupied])
     levels = machine.scoring.topology.tree.levels
@@ -72,7 +74,7 @@ def find(
 def _reservations(
     machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, unused: Collection[str]
 ) -> Iterator[Names]:
-    """Yield sets of gangs that may yield: each alone, the least important first, and then all of them."""
+    """Yield candidate sets of preemptible `unused` gangs: each alone, lowest priority first, and then all together."""
     if not (machine.config.preempt and unused):
         return
     for _, weaker in capacity_search.victim_sets(machine.held[gang.key].gang, machine.holders(machine.now)):

@@ -1,7 +1,7 @@
-"""Which new pods of a gang that runs can start now, where there is no room for all of them.
+"""Chooses which new pods of a running gang can start when there is no capacity for all of them.
 
-Pods that the gang has lost come back with at least as many others as it had, or as its minimum asks for: fewer would hold
-their devices and wait. A gang of which no pod is left starts as a new one does.
+Replacements start only if the gang regains its previous size or its minimum, because fewer pods would hold devices
+idle. A gang with no pods left starts like a new gang.
 """
 
 from collections.abc import Iterator
@@ -22,12 +22,9 @@ Members = tuple[observed_gangs.Member, ...]
 def find(
     machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang
 ) -> observed_gangs.ObservedGang | None:
-    """Return the gang with those of its new pods that fit, None for none: ever fewer of them are tried.
+    """Return the running gang plus a subset of its new pods that fits, or None. Larger subsets are preferred.
 
-    Parameters
-    ----------
-    seen : ObservedGang
-        The gang with all pods that could start.
+    `seen` is the gang with all pods that could start.
     """
     if gang.plan is None or not gang.settled or seen.gang is None or gang.key not in machine.held:
         return None
@@ -36,7 +33,7 @@ def find(
     least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
     for sizes in _choices(seen, frozenset(gang.ranked), least):
         *larger, smallest = (running_parts.some(seen, members) for members in sizes)
-        if _fits(machine, gang, smallest):  # mostly there is no room at all: that costs one search
+        if _fits(machine, gang, smallest):  # usually nothing fits, which takes one search to find out
             return next((part for part in larger if _fits(machine, gang, part)), smallest)
     return None
 
@@ -48,9 +45,10 @@ def contested(
     now: float,
     modest: bool = False,
 ) -> observed_gangs.ObservedGang | None:
-    """Return the gang with those of its new pods for which others would leave; None for none, and while pods end that suffice.
+    """Return the running gang plus the subset of its new pods that would fit after preemption.
 
-    Nobody leaves for the pods above the minimum of a `modest` gang.
+    Return None if there is no such subset, or if terminating pods will free enough. A `modest` gang preempts only up to
+    its minimum.
     """
     if not machine.config.preempt or gang.plan is None or not gang.settled or seen.gang is None:
         return None
@@ -76,7 +74,7 @@ def contested(
 
 
 def _is_grouped(seen: observed_gangs.ObservedGang) -> bool:
-    """Return whether new pods join only all together: they have given places, or the segments of an owner that is not elastic."""
+    """Return whether new pods can only join all at once, because of assigned domains or segments of a non-elastic owner."""
     assert seen.gang is not None
     rigid = operators.of(seen.identity).whole_roles and not seen.gang.min_member
     return any(role.places or (rigid and _has_segments(role)) for role in seen.gang.roles)
@@ -95,7 +93,7 @@ def _whole_roles(gang: gangs.Gang) -> dict[str, int]:
 def _fits(
     machine: decision_machine.Machine, gang: tracked_gangs.TrackedGang, part: observed_gangs.ObservedGang
 ) -> bool:
-    """Return whether there is room for a part, beside the pods of it that run, and its tenant's quota allows it."""
+    """Return whether `part` fits the free capacity and the tenant's quota while its running pods stay in place."""
     held, asked = machine.held[gang.key].placement.grants, part.gang
     assert asked is not None
     if machine.beyond_quota(asked) is not None:
@@ -109,10 +107,10 @@ def _fits(
 
 
 def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int) -> Iterator[list[Members]]:
-    """Yield for each role, whose pods are alike, the pods that have devices with ever fewer of its new ones.
+    """Yield, for each role, candidate member sets: the pods that have devices plus decreasing numbers of its new pods.
 
-    A PodGroup below another group of which no pod runs counts as one role: it starts with its own minimum. So does a
-    subgroup without which its group has started. Segments join whole, and only after those that run have all their pods.
+    A nested PodGroup with no running pod counts as one role and starts with its own minimum. So does a subgroup without
+    which its group has started. Segments join whole, and only after the running segments have all their pods.
     """
     assert seen.gang is not None
     steps = {role.name: role.segment.size for role in seen.gang.roles if role.segment and _has_segments(role)}
@@ -144,11 +142,11 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     if len(stay) >= least and any(member.pod.uid not in had for member in stay):
         yield [tuple(stay)]
     if not stay and seen.gang.min_member and least <= len(had) < len(seen.members):
-        yield [seen.members[: len(had)]]  # the quota may hold no more of the successors than it did of these
+        yield [seen.members[: len(had)]]  # the quota may allow only as many replacements as there were pods
 
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:
-    """Return how many pods of a role, or of a PodGroup, have to start together: the first ones."""
+    """Return how many of `several`, the pods of one role or PodGroup, must start together."""
     if seen.gang is None or not operators.of(seen.identity).nested:
         return len(several)
     names = {member.role for member in several}

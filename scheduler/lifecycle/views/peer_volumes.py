@@ -1,7 +1,7 @@
-"""The nodes on which the first of some pods can be followed by those that have volumes.
+"""Finds nodes for the first of several pods with mutual affinity, such that peers with volumes can join it.
 
-A volume can't follow a pod. If the first pod started in another zone, the one with the volume would wait for good, and no
-autoscaler could help it.
+Volumes can't move. If the first pod started in another zone, a peer with a volume would wait forever, and no autoscaler
+could help.
 """
 
 import itertools
@@ -17,7 +17,7 @@ from scheduler.objects import node_selection, nodes, pods, volumes
 
 @dataclass(slots=True, eq=False)
 class _Nodes:
-    """The labels of the nodes that are there. Each local volume names another node, so nodes are looked up by value."""
+    """An index of the existing nodes by label value. Each local volume names a different node, so scans would be slow."""
 
     labels: Mapping[str, Mapping[str, str]]
     _by_key: dict[str, dict[str | None, set[str]]] = field(default_factory=dict)
@@ -31,7 +31,7 @@ class _Nodes:
         return self._by_key[key].get(value, set())
 
     def selected(self, terms: volumes.Terms) -> set[str]:
-        """Return the nodes that fulfil one of some terms."""
+        """Return the nodes that match any of the node selector `terms`, or all nodes if there are no terms."""
         fit = set() if terms else set(self.labels)
         for term in terms:
             near = min((self._listed(each) for each in term if each.operator == "In"), key=len, default=self.labels)
@@ -39,7 +39,7 @@ class _Nodes:
         return fit
 
     def beside(self, names: Iterable[str], keys: list[str]) -> set[str]:
-        """Return the nodes that share the values of all of some labels with one of some nodes."""
+        """Return the nodes that share the values of all labels `keys` with any node in `names`."""
         domains = {tuple(self.labels[name].get(key) for key in keys) for name in names}
         whole = (map(self.having, keys, domain) for domain in domains if None not in domain)
         return set().union(*(set.intersection(*each) for each in whole))
@@ -51,11 +51,11 @@ class _Nodes:
 
 
 def reached(pod: pods.Pod, peers: Iterable[pods.Pod], known: world.World) -> tuple[tuple[str, ...], str] | None:
-    """Return the nodes of a pod to which the most peers can follow, and one of these; None where any node will do.
+    """Return the nodes for `pod` at which the most peers can join it, and one such peer's name. None means any node.
 
-    There are no such nodes if the most have their volumes where no node is now. A peer does not count if it would wait in
-    vain: for a selector, a claim, or the one node of its volume. For a pod with a bound volume, a peer counts only if it
-    has some of the pod's nodes and no others: so no two pods wait for each other.
+    The nodes are empty if most peers have their volumes in a domain that currently has no node. A peer is ignored if it
+    can't run anyway, because of a selector, a claim, or the single node of its volume. If `pod` has a bound volume, a
+    peer counts only if its nodes are a proper subset of the pod's, so that no two pods wait for each other.
     """
     tied: dict[tuple[volumes.Terms, volumes.Terms, tuple[str, ...]], list[str]] = defaultdict(list)
     for other in peers:
@@ -92,7 +92,7 @@ def _present(known: world.World) -> _Nodes:
 
 
 def _can_mount(pod: pods.Pod, places: volumes.Terms, known: world.World) -> bool:
-    """Return whether the claims of a pod are in order, and it tolerates a node if its volumes name theirs."""
+    """Return whether the pod's PersistentVolumeClaims are usable, and it tolerates the node of any node-local volumes."""
     claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
     if any(claim is not None and (claim.deleting or (claim.volume and not claim.bound)) for claim in claims):
         return False
@@ -107,7 +107,7 @@ def _names_node(term: Iterable[node_admission.Requirement]) -> bool:
 
 
 def _usable(pod: pods.Pod, places: volumes.Terms) -> volumes.Terms:
-    """Return what a pod and its volumes ask of nodes; () for nothing."""
+    """Return the node selector terms of a pod combined with those of its volumes. Empty means unconstrained."""
     return node_selection.asked_by(volumes.joined(pod.nodes, [places]))
 
 

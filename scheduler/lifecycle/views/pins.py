@@ -1,10 +1,11 @@
-"""Which pods are released without a pin, so that they can still go to another node.
+"""Decides which pods are ungated without a pin, which is a required node affinity for the planned node.
 
-The node affinity of a pod without gates can't be changed. A controller makes another pod for one that its node does not take
-any more; a pod without a controller would wait for ever. Its allocated claim leads kube-scheduler to the planned node too.
-Where that node fails and another one does not, kube-scheduler frees the claim, and the pod is planned again.
+The node affinity of an ungated pod is immutable. If the node stops accepting the pod, a controller can replace it, but
+a pod without a controller would wait forever. An allocated claim also leads kube-scheduler to the planned node. If that
+node fails the filters while another passes, kube-scheduler deallocates the claim and the pod is planned again.
 
-A pin also stays on a pod that runs. cluster-autoscaler then finds no other node for a replica, and never removes its node.
+A pin also stays on a running pod. cluster-autoscaler then finds no other node for a replica, and never removes its
+node.
 """
 
 from collections.abc import Container
@@ -16,29 +17,32 @@ from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans, well_known
 
 MOST_NODES = 100
-"""kube-scheduler tries every node for a pod without a pin. So many it tries for any other pod, too."""
+"""The largest cluster in which pins are omitted by default.
+
+kube-scheduler filters every node for an unpinned pod, and it filters this many nodes for any pod.
+"""
 
 
 @dataclass(slots=True, eq=False)
 class Pins:
-    """Decides that for the plans of one leader."""
+    """Decides which standalone pods are ungated without being pinned to their node."""
 
     known: world.World
 
     def loosened(self, plan: plans.Plan, workload: observed_gangs.ObservedGang, full: Container[str]) -> plans.Plan:
-        """Return a plan whose lone pod gets no pin, where it is better off without.
+        """Return the plan without the node pin if it is for a standalone pod that is better off unpinned.
 
-        On the `full` nodes kube-scheduler has to evict pods first, and would free the claim before it does.
+        The pin stays on `full` nodes. kube-scheduler must preempt there, and would deallocate the claim first.
         """
         if not workload.lone or plan.pods[0].node in full or not self._needs_none(workload.members[0].pod):
             return plan
         return replace(plan, pods=(replace(plan.pods[0], pinned=False),))
 
     def _needs_none(self, pod: pods.Pod) -> bool:
-        """Return whether a pin would harm a pod, and its claim does as well.
+        """Return whether a node pin would harm the pod, and its claim alone leads it to the planned node.
 
-        kube-scheduler may bind replicas in another order than they were planned. It would refuse one whose spread depends on
-        that order, so these keep their pin unless they ask otherwise.
+        kube-scheduler may bind replicas out of the planned order, and would refuse one whose topology spread depends on
+        that order. Such replicas keep their pin unless they opt out.
         """
         asks = bool(pod.loose_rules) or pod.annotations.get(well_known.SAFE_TO_EVICT) == "true"
         harms = not pod.owner.uid or (pod.owner.kind == "ReplicaSet" and not (pod.spread or pod.spreads_of_others))
@@ -47,10 +51,10 @@ class Pins:
 
 
 def is_displaced(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod that has no pin and no gate waits, and its claim has lost the devices that we gave it.
+    """Return whether an ungated, unpinned pod is pending and its claim has lost the allocation that Muster wrote.
 
-    Without our stamp, the claim is one that kube-scheduler allocates, or the mirror has not seen our writes yet. But a
-    released pod has had devices, so its claim that is in no plan has replaced ours.
+    A claim without Muster's annotation is allocated by kube-scheduler, or the mirror has not seen the writes yet. But a
+    pod that Muster ungated did have devices, so if its claim is in no plan, the claim was recreated.
     """
     claim = known.claim(pod.namespace, pod.claims[0].claim) if len(pod.claims) == 1 else None
     waits = not (pod.node or pod.gates or pod.gone) and (pod.loose or not pod.pinned)

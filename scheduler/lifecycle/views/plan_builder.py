@@ -26,12 +26,9 @@ def build(
     compiled: fleet.Compiled,
     in_force: Iterable[plans.Plan] = (),
 ) -> plans.Plan:
-    """Return a placement as a plan; pods that have their devices already keep exactly those.
+    """Turn a placement into a plan that assigns devices to each claim. Already planned pods keep their devices.
 
-    Parameters
-    ----------
-    in_force : iterable of Plan
-        Those of the other gangs.
+    `in_force` has the current plans of the other gangs.
 
     Raises
     ------
@@ -84,7 +81,7 @@ def build(
 def _assigned(
     view: gang_views.GangView, pod: pods.Pod, node: str, grant: snapshots.Grant, held: Collection[str]
 ) -> tuple[plans.PlannedClaim, ...]:
-    """Return the claims of a pod with their devices."""
+    """Distribute the devices of a grant over the pod's claims."""
     machine = view.known.live.machine(node)
     if machine is None:
         raise Unplannable(f"pod {pod.key}: node {node} has left the cluster")

@@ -1,4 +1,4 @@
-"""The pods and claims behind a plan, and the pods that go with a gang."""
+"""Looks up the pods and claims of a plan, and the pods that are evicted together with a gang."""
 
 from collections.abc import Iterable, Iterator
 
@@ -8,7 +8,7 @@ from scheduler.workloads import observed_gangs, operators, plans
 
 
 def pods_of(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[pods.Pod]:
-    """Yield those planned pods that have not been replaced, and the pods that share their claims."""
+    """Yield the planned pods that still exist with the same UID, and the pods that share their claims."""
     for entry in planned:
         pod = known.pod((namespace, entry.name))
         if pod is not None and pod.uid == entry.uid:
@@ -17,7 +17,7 @@ def pods_of(known: world.World, namespace: str, planned: Iterable[plans.PlannedP
 
 
 def claims_of(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> Iterator[claims.Claim]:
-    """Yield those claims of planned pods that have not been replaced."""
+    """Yield the claims of the planned pods that still exist with the same UID."""
     for own in (own for entry in planned for own in entry.claims):
         claim = known.claim(namespace, own.name)
         if claim is not None and claim.uid == own.uid:
@@ -25,13 +25,13 @@ def claims_of(known: world.World, namespace: str, planned: Iterable[plans.Planne
 
 
 def evicted_with(known: world.World, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
-    """Return all pods that the eviction of a gang takes."""
+    """Return all pods that are deleted when the gang is evicted, including pods outside its plan."""
     members = (member.pod for member in workload.members if not member.pod.gone)
     return list({pod.uid: pod for pod in (*members, *unplanned(known, workload))}.values())
 
 
 def unplanned(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[pods.Pod]:
-    """Yield the running pods that go with a gang and are in no plan: they ask for no devices, or use another pod's."""
+    """Yield the running pods outside the plan that are evicted with the gang. They use no devices, or another pod's."""
     planned = {member.pod.uid for member in workload.members}
     stay = operators.of(workload.identity).keeps_companions
     for pod in known.gangs.members(workload.identity.key):

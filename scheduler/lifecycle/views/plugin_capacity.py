@@ -13,14 +13,14 @@ from scheduler.workloads import plans
 
 
 class Shortage(NamedTuple):
-    """A node has too little of a resource for some pods.
+    """A lack of a device plugin resource on a node.
 
     Attributes
     ----------
     holders : list of Pod
-        Those that are in the way, by name; none if the node reports fewer devices than it did.
+        The pods that occupy the resource, sorted by name. Empty if the node reports fewer devices than before.
     passing : bool
-        The holders are terminating, and leave enough.
+        Whether the shortage is temporary, because the holders are terminating and will free enough.
     """
 
     node: str
@@ -30,19 +30,19 @@ class Shortage(NamedTuple):
 
 
 def shortages(known: world.World, plan: plans.Plan) -> Iterator[Shortage]:
-    """Yield what keeps the gated pods of a plan from their nodes now."""
+    """Yield the device plugin shortages that currently keep a plan's gated pods off their nodes."""
     for node, coming in _gated(known, plan).items():
         yield from _shortages(known, node, coming, _users(known, node, coming))
 
 
 def shortage_of(known: world.World, pod: pods.Pod) -> Shortage | None:
-    """Return what an ungated pod lacks on its node even when the pods that terminate there are gone."""
+    """Return a device plugin shortage on an ungated pod's node that terminating pods will not resolve, or None."""
     bound = [other for other in known.live.plugins.pods_on(pod.place) if other.node]
     return next((each for each in _shortages(known, pod.place, [pod], bound) if not each.passing), None)
 
 
 def has_competitor(known: world.World, plan: plans.Plan) -> bool:
-    """Return whether a pod in kube-scheduler's queue would fit into what is free on a node of a plan."""
+    """Return whether a pod in kube-scheduler's queue could take free plugin devices on one of the plan's nodes."""
     waiting = {(pod.plugin_devices, pod.nodes): pod for pod in known.live.plugins.competitors.values()}
     for node, coming in _gated(known, plan).items() if waiting else ():
         free = _allocatable(known, node) - _sum(_users(known, node, coming))
@@ -53,7 +53,7 @@ def has_competitor(known: world.World, plan: plans.Plan) -> bool:
 
 
 def _gated(known: world.World, plan: plans.Plan) -> dict[str, list[pods.Pod]]:
-    """Return by planned node the pods that ask a device plugin and have not been ungated."""
+    """Group by planned node the plan's still gated pods that request device plugin resources."""
     by_node: dict[str, list[pods.Pod]] = {}
     for planned in plan.pods:
         if (pod := known.pod_of(planned.uid)) is not None and pod.plugin_devices and not (pod.place or pod.gone):
@@ -62,7 +62,7 @@ def _gated(known: world.World, plan: plans.Plan) -> dict[str, list[pods.Pod]]:
 
 
 def _users(known: world.World, node: str, coming: list[pods.Pod]) -> list[pods.Pod]:
-    """Return the other pods that have devices of a node, or are on their way there."""
+    """Return the pods other than `coming` that use the node's plugin devices, or are being ungated for that node."""
     plugins, own = known.live.plugins, {pod.uid for pod in coming}
     there = {pod.uid: pod for pod in plugins.pods_on(node) if pod.node or pod.uid in known.planned}
     begun = (known.pod_of(uid) for uid in plugins.ungating.intersection(plugins.planned_on(node)) - own)

@@ -1,10 +1,12 @@
-"""Remembers on which nodes the pods of a gang were not bound, or not admitted, so that the next plan is another one.
+"""Remembers the nodes on which a gang's pods were not bound or not admitted, so that its next plan avoids them.
 
-Volumes, pod affinity and other rules are judged by kube-scheduler alone. A node is closed to the gang until a pod leaves it,
-which may be what was in the way, and for `FORGET_S` at most. If the node was to host several pods of the gang, they may be
-in each other's way: then they get nodes of their own first, where the fleet allows that. The first node that takes none of
-them is only closed. It opens to pods with volumes when these, their classes or its labels change. What a kubelet refuses
-is always blamed on its node.
+Only kube-scheduler fully evaluates volumes, pod affinity and other rules. A node is excluded for the gang until one of
+its pods, which may have been the obstacle, goes away, and for `FORGET_S` at most. For pods with volumes, the exclusion
+also ends when the volumes, their classes or the node's labels change.
+
+Several pods of the gang on one node may conflict with each other, so they are first tried on separate nodes if the
+cluster allows that. The first node that accepts none of them is simply excluded. A kubelet's rejection is always
+attributed to the node.
 """
 
 import math
@@ -25,15 +27,16 @@ FORGET_S = 1800.0
 
 REJECTED_S = 60.0
 REJECTED = backoffs.Backoff(REJECTED_S, FORGET_S)
-"""The same for a node whose kubelet did not admit a pod: what it lacks may come back soon. If not, the pauses grow, since
-each try leaves a failed pod.
+"""How long a node is excluded after its kubelet rejected a pod.
+
+The time starts short because the node may recover soon, and grows because each attempt leaves a failed pod.
 """
 
 REFUSING = 2
-"""Nodes whose kubelets refuse a gang, from which on its pods may be to blame: they would empty one node after the other."""
+"""A gang stops preempting once this many kubelets rejected it. Its pods may be at fault, and would drain node after node."""
 
 FAILURES = 3
-"""Writes of a gang that failed one after the other, from which on no gang is evicted for it."""
+"""A gang stops preempting after this many consecutive failed writes."""
 
 OUT_OF_ORDER = 12
 """How often a pod with a topology spread may lose its claim on one node before that is blamed on the node."""
@@ -43,22 +46,22 @@ Node = str
 
 @dataclass(frozen=True, slots=True)
 class ClosedNode:
-    """A node on which kube-scheduler did not bind a pod.
+    """A node that is excluded for a gang because a pod was not bound or not admitted there.
 
     Attributes
     ----------
     until : float
-        By the loop's clock.
+        The loop time at which the exclusion ends.
     beside : frozenset of str
-        UIDs of the pods that were on the node.
+        UIDs of the other pods that were on the node.
     rejected : bool
-        Whether its kubelet did not admit a pod.
+        Whether the kubelet rejected the pod.
     again : bool
-        It had not admitted the pod before that one either.
+        Whether the kubelet also rejected the previous pod.
     reopens : str
-        When `until` is, for people.
+        `until` as a timestamp for messages.
     storage : Grounds or None
-        What decided whether the pods could have their volumes there; None for pods without any.
+        The state of the pods' volumes at the time of the refusal, or None if they have no volumes.
     """
 
     until: float
@@ -71,7 +74,7 @@ class ClosedNode:
 
 @dataclass(slots=True, eq=False)
 class RefusedNodes:
-    """The closed nodes of each gang; a pod that its owner recreates under another name is the same gang here."""
+    """The temporarily excluded nodes of each gang. Standalone pods with the same owner share one entry."""
 
     known: world.World
     _closed_nodes: dict[str, dict[Node, ClosedNode]] = field(default_factory=dict)
@@ -82,7 +85,10 @@ class RefusedNodes:
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def learn_rejected(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Remember the nodes whose kubelets did not admit pods of a gang: controllers make others at once, without end."""
+        """Exclude the nodes whose kubelets rejected pods of the gang.
+
+        Controllers would otherwise recreate the pods endlessly.
+        """
         planned = gang.plan.pods if gang.plan else ()
         keys = [self.known.by_uid[pod.uid] for pod in planned if pod.uid in self.known.by_uid]
         uids = {pod.uid for pod in map(self.known.pod, keys) if pod is not None and pod.rejected}
@@ -100,14 +106,14 @@ class RefusedNodes:
         for_s: float = FORGET_S,
         faulty: bool = False,
     ) -> None:
-        """Remember the planned nodes of some pods, by UID, that were not bound.
+        """Exclude the planned nodes of the `unbound` pods (UIDs) for the gang, or put its pods on separate nodes.
 
         Parameters
         ----------
         for_s : float
-            `REJECTED_S` where they were bound, and their kubelets did not admit them.
+            The duration. Pass `REJECTED_S` if the pods were bound and their kubelets rejected them.
         faulty : bool
-            No pod was in another's way, or the pods can't have nodes of their own.
+            Always exclude the nodes, because the pods did not conflict or can't have separate nodes.
         """
         key, late, rejected = _key(gang.workload), set(unbound), for_s == REJECTED_S
         planned = gang.plan.pods if gang.plan else ()
@@ -122,7 +128,7 @@ class RefusedNodes:
                 if len(there & late) == 1:
                     continue
             node = self._closed_nodes.get(key, {}).get(name)
-            if node is None or now >= node.until or node.beside.isdisjoint(late):  # else these are of the same try
+            if node is None or now >= node.until or node.beside.isdisjoint(late):  # else it is the same attempt
                 count = self._rejected_again(key, name, now) if rejected else 0
                 closed_s = REJECTED.pause_s(count) if rejected else for_s
                 reopens = timestamps.timestamp(self.wall_clock() + closed_s)
@@ -131,10 +137,10 @@ class RefusedNodes:
             self._closed_nodes.setdefault(key, {})[name] = replace(node, beside=beside, storage=storage)
 
     def learn_displaced(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Remember the node of a lone pod whose claim kube-scheduler has freed, from the second time on.
+        """Exclude a standalone pod's node once kube-scheduler has deallocated its claim there more than once.
 
-        The first time, kube-scheduler may only have been late to see that the node has room. It also refuses a pod
-        with a topology spread that it takes before others which were planned earlier, and that can happen again.
+        The first time, kube-scheduler's cache may just have been stale. Pods with topology spread get `OUT_OF_ORDER`
+        attempts, because kube-scheduler refuses them whenever it tries them out of the planned order.
         """
         tries = OUT_OF_ORDER if any(member.pod.spread for member in gang.workload.members) else 1
         for pod in gang.plan.pods if gang.plan else ():
@@ -142,33 +148,39 @@ class RefusedNodes:
                 self.learn(gang, (pod.uid,), now)
 
     def is_first_disorder(self, gang: tracked_gangs.TrackedGang, now: float) -> bool:
-        """Note that pods without a pin were taken out of their order; return whether that is new: successors may fare alike."""
+        """Record that kube-scheduler tried the gang's unpinned pods out of order, and return whether it is the first time.
+
+        The same may happen to their replacements.
+        """
         return self._rejected_again(f"{_key(gang.workload)}/unpinned", "", now) == 1
 
     def _rejected_again(self, key: str, node: Node, now: float) -> int:
-        """Return how often in a row the kubelet of a node did not admit a pod of a gang; a long rest ends the row."""
+        """Count one more rejection of `key` on `node` and return the total. The count resets after a long quiet period."""
         self._rejections = {row: last for row, last in self._rejections.items() if now < last[1] + 2 * FORGET_S}
         count = self._rejections.get((key, node), (0, now))[0] + 1
         self._rejections[key, node] = count, now
         return count
 
     def hold_back(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Let no gang be evicted for one whose pods can't be released: a policy may refuse that for good."""
+        """Disable preemption for `FORGET_S` for a gang whose pods can't be ungated. A policy may deny that permanently."""
         self._held_back[_key(gang.workload)] = now + FORGET_S
 
     def released(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Treat a gang as any other, whose pods were released."""
+        """Undo `hold_back` now that the gang's pods were ungated, so that it may preempt again."""
         self._held_back.pop(_key(gang.workload), None)
 
     def _spares_until(self, key: str) -> float:
-        """Return until when nobody is evicted for a gang that kubelets keep refusing; it can try their nodes before."""
+        """Return until when a gang that several kubelets rejected may not preempt. It can retry their nodes before then."""
         rows = [last for (gang, _), last in self._rejections.items() if gang == key]
         if len(rows) < REFUSING:
             return -math.inf
         return max(at + REJECTED.pause_s(count) for count, at in rows) + REJECTED_S
 
     def _stalled_like(self, workload: observed_gangs.ObservedGang) -> pods.Pod | None:
-        """Return a pod that can't start, of a gang with pods that wait or of their controller: these would fare no better."""
+        """Return a bound pod of the same gang or controller that can't start, if the gang has pending pods.
+
+        The pending pods would probably fail in the same way.
+        """
         members = [member.pod for member in workload.members]
         owners = {pod.owner.uid for pod in members if not pod.place}
         own = (pod for pod in members if owners and pod.stalled)
@@ -176,14 +188,14 @@ class RefusedNodes:
         return next(own, None) or next(like, None)
 
     def delay_s(self, workload: observed_gangs.ObservedGang) -> float:
-        """Return what is left of a gang's preemption delay; 0 for nothing."""
+        """Return the remaining seconds before the gang may preempt, or 0."""
         members = (member.pod for member in workload.members)
         return max(
             0.0, batch_pod_groups.evicts_from(members, gang_views.GangView(self.known).objects) - self.wall_clock()
         )
 
     def apply(self, workload: observed_gangs.ObservedGang, now: float) -> observed_gangs.ObservedGang:
-        """Return a gang as it is to be planned: without nodes that are closed to it; maybe no gang may be evicted for it."""
+        """Return the gang with its current restrictions applied: excluded nodes, one pod per node, or no preemption."""
         key = _key(workload)
         if workload.gang is None:
             return workload
@@ -200,17 +212,18 @@ class RefusedNodes:
         return replace(workload, gang=gang)
 
     def closed(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[Node, ...]:
-        """Return the nodes that are closed to a gang."""
+        """Return the nodes that are currently excluded for the gang."""
         return self._closed(_key(workload), now)
 
     def has_learned(self, workload: observed_gangs.ObservedGang, now: float) -> bool:
-        """Return whether a refusal still decides where the pods of a gang go."""
+        """Return whether an earlier refusal still restricts the gang's placement."""
         return bool(self.closed(workload, now)) or self._is_apart(_key(workload), now)
 
     def restrictions(self, workload: observed_gangs.ObservedGang, now: float) -> tuple[tuple[Cause, ...], float]:
-        """Return which nodes are not tried for a gang, why and how long, and for which pod nobody is evicted for it.
+        """Return causes that describe the gang's excluded nodes and suspended preemption, and a retry time.
 
-        Also return when the first is tried again that a kubelet closed only once: until then no other nodes are asked for.
+        The time is when the first node that a kubelet rejected only once is tried again, or 0. No nodes are requested
+        from autoscalers before then.
         """
         closed = self._closed_nodes.get(_key(workload), {})
         nodes = {name: closed[name] for name in self._closed(_key(workload), now)}
@@ -230,12 +243,12 @@ class RefusedNodes:
         return tuple(found), min(first_tries, default=0.0)
 
     def opens_at(self, workload: observed_gangs.ObservedGang) -> float:
-        """Return when the next node is open to a gang again, or its pods may share one; infinite for never."""
+        """Return when the gang's next node exclusion or its one-pod-per-node restriction expires, or infinity."""
         key = _key(workload)
         return min([self._apart_until(key), *(node.until for node in self._closed_nodes.get(key, {}).values())])
 
     def evicts_at(self, workload: observed_gangs.ObservedGang, now: float) -> float:
-        """Return when others may be evicted again for a gang that is held back; infinite for another one."""
+        """Return when the gang may preempt again, or infinity if its preemption is not suspended."""
         until = max(self._held_back.get(_key(workload), now), self._spares_until(_key(workload)))
         return until if until > now else math.inf
 
@@ -243,7 +256,7 @@ class RefusedNodes:
         return now < self._apart_until(key) < math.inf
 
     def _apart_until(self, key: str) -> float:
-        """Return until when the pods of a gang get nodes of their own; infinite where they don't."""
+        """Return when the gang's one-pod-per-node restriction expires, or infinity if it has none."""
         return self._apart[key][0] if key in self._apart else math.inf
 
     def _closed(self, key: str, now: float) -> tuple[Node, ...]:
@@ -269,7 +282,7 @@ def _key(workload: observed_gangs.ObservedGang) -> str:
 
 
 def apart(gang: gangs.Gang, key: str) -> gangs.Gang:
-    """Return a gang whose pods have nodes of their own."""
+    """Return the gang restricted to one pod per node."""
     return replace(gang, roles=tuple(_alone(role, key) for role in gang.roles))
 
 

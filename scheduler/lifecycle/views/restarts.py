@@ -1,4 +1,4 @@
-"""For how long the devices of an operator's job are kept when no pod is left: Muster may not watch its kind."""
+"""Decides how long devices stay reserved for a job that has no pods left, when Muster may not watch the job's kind."""
 
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views
@@ -7,7 +7,10 @@ from scheduler.workloads import identities, operators, well_known
 
 
 def kept_s(view: gang_views.GangView, gang: tracked_gangs.TrackedGang) -> float:
-    """Return that time by the signs that the job goes on. Only a Workload with quota is a sure one."""
+    """Return how many seconds to reserve the devices of a gang without pods, or 0 if nothing suggests that it restarts.
+
+    Only a Kueue Workload that still has quota is firm evidence.
+    """
     identity = gang.workload.identity
     name = gang.last_pod.annotations.get(well_known.KUEUE_WORKLOAD, "") if gang.last_pod else ""
     if name and identity.kind == identities.ANNOTATED:

@@ -1,6 +1,7 @@
-"""The part of a gang that runs, as a smaller gang, while pods of it are missing or have no devices yet.
+"""Builds a smaller gang from the running pods of a gang whose other pods are missing or have no devices yet.
 
-A leader takes it over so that its devices are the gang's and not foreign, and gives the devices of a missing pod back by it.
+The leader uses it to adopt those pods, so that their devices are not foreign usage, and to free the devices of missing
+pods.
 """
 
 import math
@@ -13,13 +14,13 @@ from scheduler.model import annotations, gangs, requests
 from scheduler.workloads import identities, model_gangs, observed_gangs, operators, outlines, recognition, roles
 
 Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
-"""Whether a pod has all its devices; by what it asks for itself if the gang does not say."""
+"""A predicate for whether a member has all its devices. If the request is None, the pod's own request applies."""
 
 
 def remaining(
     view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang | None:
-    """Return what runs of a gang, without the pods that have no devices, its ranks closed up; None if no pod runs."""
+    """Return the gang restricted to the pods that hold devices, with ranks renumbered, or None if no pod runs."""
 
     def holds(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
         return held_devices.grant_of(view.known, member.pod, asked or requests.PodRequest(), compiled) is not None
@@ -30,7 +31,7 @@ def remaining(
 def allocated(
     view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang | None:
-    """Return what runs of a gang, also on devices that are not published now; None if no pod runs."""
+    """Return the gang restricted to pods with allocated claims, even for unpublished devices, or None if no pod runs."""
 
     def holds(member: observed_gangs.Member, _: requests.PodRequest | None) -> bool:
         return any(claim.rows for claim in held_devices.claims_of(view.known, member.pod).values())
@@ -41,9 +42,9 @@ def allocated(
 def present(
     view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang | None:
-    """Return what is there of a gang that runs, with the pods that have no devices yet; None if no pod runs.
+    """Return a running gang restricted to its existing pods, including those that await devices, or None if no pod runs.
 
-    Pods that need no devices are no part of it, as in a whole gang.
+    Pods that need no devices are omitted, as in a complete gang.
     """
 
     def there(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
@@ -57,7 +58,7 @@ def present(
     if part is None or part.gang is None or not operators.of(workload.identity).is_group:
         return part
     least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
-    return part if part.gang.size >= least else None  # kube-scheduler would bind none of them, or they wait in vain
+    return part if part.gang.size >= least else None  # below the minimum, the pods would stay unbound or idle
 
 
 def _part(
@@ -80,9 +81,10 @@ def of(
     request_of: Callable[[observed_gangs.Member], requests.PodRequest],
     tenant: str,
 ) -> observed_gangs.ObservedGang | None:
-    """Return the part of a gang that runs, its ranks closed up; None if no pod runs or was released for a node.
+    """Return the gang restricted to the members that satisfy `holds`, with ranks renumbered.
 
-    `tenant` is used if the gang names none.
+    Return None if none of them is bound or ungated for a node. `tenant` is used if the gang must be derived from its
+    pods alone.
     """
     if workload.problem:
         return None
@@ -103,7 +105,7 @@ def of(
 def some(
     workload: observed_gangs.ObservedGang, members: Sequence[observed_gangs.Member]
 ) -> observed_gangs.ObservedGang:
-    """Return a gang that is known with some of its pods, by rank, and with all rules that can hold for those."""
+    """Return the gang restricted to `members`, which are in rank order, keeping every constraint that can still apply."""
     assert workload.gang is not None
     return _closed_up(workload, _smaller(workload.gang, members), members)
 
@@ -111,7 +113,7 @@ def some(
 def _closed_up(
     workload: observed_gangs.ObservedGang, gang: gangs.Gang, left: Sequence[observed_gangs.Member]
 ) -> observed_gangs.ObservedGang:
-    """Return a gang of the pods that are left, with ranks from 0 on."""
+    """Return a complete workload of `gang` and the members `left`, with ranks renumbered from 0."""
     names = [role.name for _, role, _ in gang.ranks()]
     members = tuple(
         replace(member, rank=rank, role=name, number=member.written_rank)
@@ -121,7 +123,7 @@ def _closed_up(
 
 
 def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.Gang:
-    """Return a gang with the pods that are left."""
+    """Return the gang with its roles and its minimum reduced to the members `left`."""
     indices: dict[str, list[int]] = {}
     ranks = {member.rank for member in left}
     for rank, role, index in gang.ranks():
@@ -132,7 +134,7 @@ def _smaller(gang: gangs.Gang, left: Sequence[observed_gangs.Member]) -> gangs.G
 
 
 def _fewer(role: gangs.Role, indices: Sequence[int]) -> gangs.Role:
-    """Return a role with some of its pods; segments that do not divide these end."""
+    """Return the role reduced to the pods at `indices`. Its segment is dropped if they don't fill whole segments."""
     segment = None if role.segment and len(indices) % role.segment.size else role.segment
     return replace(role, count=len(indices), segment=segment, places=role.places_of(indices))
 
@@ -140,7 +142,7 @@ def _fewer(role: gangs.Role, indices: Sequence[int]) -> gangs.Role:
 def _of_pods(
     name: str, left: list[observed_gangs.Member], request_of: Callable[[observed_gangs.Member], requests.PodRequest]
 ) -> gangs.Gang:
-    """Return a gang by its pods alone: which roles it has is not known before its last pod is there."""
+    """Build a gang from its pods alone, because its real roles are unknown until all its pods exist."""
     roles: list[gangs.Role] = []
     for member in left:
         request = request_of(member)

@@ -1,4 +1,4 @@
-"""Whether a scheduler works: one that neither binds nor refuses pods is away, and no node is to blame for that."""
+"""Detects whether a scheduler is running. If it neither binds nor refuses pods, it is down and no node is at fault."""
 
 import math
 from collections.abc import Callable
@@ -8,34 +8,34 @@ from scheduler.cluster import mirror
 from scheduler.objects import pods
 
 NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its scheduling gate until there is some"
-"""Begins the condition PodScheduled of gated pods that wait for nodes; what is missing follows."""
+"""The start of the PodScheduled message of gated pods that wait for nodes. The reason is appended."""
 
 NO_NODE = "no node has room for this pod; it keeps its scheduling gate until there is some"
-"""The same for a pod by itself."""
+"""The variant of `NO_NODES` for a standalone pod."""
 
 ASKED_AGAIN = " (Muster waits for kube-scheduler to try again)"
-"""Added to an old refusal. kube-scheduler tries a refused pod every five minutes, but writes only words that differ."""
+"""Appended to an old refusal to detect a retry. kube-scheduler retries every five minutes, but writes only changed messages."""
 
 
 def no_nodes(why: str, alone: bool = False) -> str:
-    """Say in the condition PodScheduled of a gated pod that it waits for nodes; `alone` if it is all of its gang."""
+    """Return the PodScheduled message for a gated pod that waits for nodes. `alone` means that its gang has no other pod."""
     waits = NO_NODE if alone else NO_NODES
     return f"{waits}. {why}" if why else waits
 
 
 def is_refused(pod: pods.Pod) -> bool:
-    """Return whether kube-scheduler refuses to bind a released pod; what Muster wrote before is no refusal."""
+    """Return whether kube-scheduler has marked the pod unschedulable. Conditions that Muster wrote do not count."""
     return bool(pod.unbound) and not pod.unbound.startswith((NO_NODES, NO_NODE))
 
 
 @dataclass(slots=True, eq=False)
 class SchedulerSigns:
-    """When each scheduler, by the name that pods give, bound or refused a pod.
+    """Tracks for each `schedulerName` its latest period of activity, that is, of binding or refusing pods.
 
     Attributes
     ----------
     pause_s : float
-        A scheduler that gave no sign for longer was away.
+        A scheduler that is silent for longer counts as having been down.
     """
 
     clock: Callable[[], float]
@@ -43,7 +43,7 @@ class SchedulerSigns:
     _periods: dict[str, tuple[float, float]] = field(default_factory=dict)
 
     def take(self, change: mirror.Change) -> None:
-        """Take note of a pod that got a node, or a refusal."""
+        """Record activity of a pod's scheduler if the change binds or refuses the pod."""
         before, after = change.before, change.after
         if change.kind != "pods" or before is None or after is None or before.uid != after.uid:
             return
@@ -54,6 +54,6 @@ class SchedulerSigns:
             self._periods[after.scheduler] = (began if now <= last + self.pause_s else now), now
 
     def working_since(self, scheduler: str, at: float) -> float:
-        """Return since when a scheduler works that gave a sign after a time; infinite for one that gave none."""
+        """Return the start of the scheduler's latest period of activity, or infinity if it has been silent since `at`."""
         began, last = self._periods.get(scheduler, (math.inf, -math.inf))
         return began if last >= at else math.inf

@@ -1,4 +1,4 @@
-"""What decides whether pods can have their volumes on a node: a refusal for them says nothing once that has changed."""
+"""Captures the state that decides whether pods can use their volumes on a node. A refusal is obsolete once it changes."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -9,21 +9,21 @@ from scheduler.objects import pods, volumes
 Key = tuple[str, str]
 
 PLUGIN = 'plugin "VolumeBinding"'
-"""In the refusal of a pod whose volume a provisioner has failed to make: that takes the selected node off the claim."""
+"""Appears in kube-scheduler's refusal after provisioning failed, when the claim no longer shows the selected node."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grounds:
-    """The objects of some pods' volumes, as they were when a node refused the pods.
+    """The node labels and storage objects at the time when pods with volumes were refused on a node.
 
     Attributes
     ----------
     claims : mapping of (namespace, name)
-        What each claim was bound to.
+        The volume that each claim was bound to.
     classes : mapping of name to (str, StorageClass or None)
-        By the names in the claims.
+        The storage classes, by the names that the claims use.
     unmade : tuple of str
-        The claims whose volumes kube-scheduler has asked for in vain.
+        The claims whose volumes were requested but not provisioned.
     """
 
     node: str
@@ -33,9 +33,9 @@ class Grounds:
     unmade: tuple[str, ...]
 
     def have_changed(self, known: world.World) -> bool:
-        """Return whether a claim, its volume, a class or the labels of the node are others now.
+        """Return whether a claim, its volume, a storage class or the node's labels have changed since the refusal.
 
-        A claim that is gone tells nothing: many owners make one for each pod.
+        Deleted claims are ignored, because many owners create a new claim for each pod.
         """
         there = ((known.store["volumeclaims"].get(key), before) for key, before in self.claims.items())
         return (
@@ -46,7 +46,7 @@ class Grounds:
 
 
 def of(refused: Sequence[pods.Pod], node: str, known: world.World) -> Grounds | None:
-    """Return the grounds of this moment; None for pods without volumes."""
+    """Capture the current storage state of pods that were refused on `node`. Return None if they have no volumes."""
     used = {(pod.namespace, volume.claim): pod for pod in refused for volume in pod.volumes}
     there = {key: claim for key in sorted(used) if (claim := known.store["volumeclaims"].get(key)) is not None}
     if not there:

@@ -1,4 +1,4 @@
-"""Released pods that kube-scheduler does not bind before a driver has attached their devices to the node (KEP-5007)."""
+"""Ungated pods that kube-scheduler does not bind until a driver has attached their devices to the node (KEP-5007)."""
 
 from collections.abc import Iterable, Iterator
 
@@ -9,7 +9,7 @@ from scheduler.workloads import plans
 
 
 def pending(known: world.World, namespace: str, planned: Iterable[plans.PlannedPod]) -> tuple[list[str], list[str]]:
-    """Return the devices of some pods that are not attached yet, and the conditions that their drivers have still to set."""
+    """Return the planned pods' devices that are not attached yet, and the binding conditions that are still unset."""
     missing = {
         f"{pod.node}/{device.device}": device.missing
         for pod in planned
@@ -20,14 +20,14 @@ def pending(known: world.World, namespace: str, planned: Iterable[plans.PlannedP
 
 
 def failed(known: world.World, namespace: str, pod: plans.PlannedPod) -> Cause | None:
-    """Return a device of a pod that its driver can't attach."""
+    """Return a cause if a driver has failed to attach one of the pod's devices."""
     unattached = (device for claim in _claims(known, namespace, pod) for device in claim.unattached)
     first = next((each for each in unattached if each.failure), None)
     return Cause.of("AttachFailed", node=pod.node, device=first.device, failure=first.failure) if first else None
 
 
 def timed_out(known: world.World, namespace: str, pod: plans.PlannedPod) -> Cause | None:
-    """Return a device of a pod that kube-scheduler has deallocated because it was not attached in time."""
+    """Return a cause if kube-scheduler deallocated one of the pod's devices because it was not attached in time."""
     freed = {claim.uid for claim in _claims(known, namespace, pod) if claim.rows is None}
     rows = (row for claim in pod.claims if claim.uid in freed for row in claim.rows)
     late = next((row.device for row in rows if "bindingConditions" in known.live.binding_conditions(row)), "")
@@ -35,7 +35,7 @@ def timed_out(known: world.World, namespace: str, pod: plans.PlannedPod) -> Caus
 
 
 def _claims(known: world.World, namespace: str, pod: plans.PlannedPod) -> Iterator[claims.Claim]:
-    """Yield the claims of a plan that still are the same."""
+    """Yield the planned pod's claims that still exist with the same UID."""
     seen = (known.claim(namespace, claim.name) for claim in pod.claims)
     planned = {claim.uid for claim in pod.claims}
     return (claim for claim in seen if claim is not None and claim.uid in planned)

@@ -18,18 +18,21 @@ def ungated(gang: TrackedGang) -> list[Pod]:
 
 
 def planned(gang: TrackedGang, waiting: Sequence[Pod]) -> list[plans.PlannedPod]:
-    """Return what was planned for some pods."""
+    """Return the entries of the gang's plan for the `waiting` pods."""
     uids = {pod.uid for pod in waiting}
     return [pod for pod in gang.planned_pods if pod.uid in uids]
 
 
 def missing_quorum(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> str:
-    """Return which PodGroup has too few living pods for kube-scheduler to bind some; it does not say that of a pod."""
+    """Describe the PodGroup that has too few live pods for kube-scheduler to bind the `waiting` pods, or return "".
+
+    kube-scheduler does not report this on the pods.
+    """
     return pod_quorums.lacking(waiting, ctx.all_stages(gang), ctx.objects)
 
 
 def unattached(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> tuple[list[str], list[str]]:
-    """Return the devices of some pods that their driver has still to attach, and the conditions that it has to set."""
+    """Return the `waiting` pods' devices that are not attached yet, and the binding conditions that are still unset."""
     return unattached_devices.pending(ctx.known, gang.workload.identity.namespace, planned(gang, waiting))
 
 
@@ -41,13 +44,13 @@ def unprovisioned(ctx: Context, waiting: Sequence[Pod]) -> list[str]:
 
 
 def first_exclusion(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> Cause | None:
-    """Return why one of some pods can't start on its planned node any more."""
+    """Return the first cause for which a `waiting` pod can no longer start on its planned node, or None."""
     nodes = {pod.uid: pod.node for pod in gang.planned_pods}
     return next(filter(None, (exclusion(ctx, nodes.get(pod.uid, ""), pod.nodes) for pod in waiting)), None)
 
 
 def exclusion(ctx: Context, name: str, wanted: node_admission.Admission) -> Cause | None:
-    """Return that a node is unschedulable for a pod, or has lost a label that the pod selects."""
+    """Return a cause if node `name` is unschedulable for a pod with constraints `wanted`, or no longer matches them."""
     if ctx.compiled.closes(name, wanted):
         return Cause.of("NodeUnschedulable", node=name, state=ctx.compiled.closed[name])
     node = ctx.known.live.node(name)

@@ -1,6 +1,6 @@
-"""ResourceQuotas that keep missing pods or claims of a gang from being made, and those that its claims pass by.
+"""Finds ResourceQuotas that block the creation of a gang's pods or claims, and quotas that its claims bypass.
 
-Pods that wait, and their claims, use quotas up too.
+Pending pods and their claims consume quota too.
 """
 
 import itertools
@@ -24,14 +24,14 @@ MEMORY = ("memory", "requests.memory")
 
 @dataclass(frozen=True, slots=True)
 class Shortage:
-    """The resource of which a quota has too little left, and the figures; both are empty where all have room."""
+    """An exhausted ResourceQuota resource, and a cause with the figures. Both are empty if no quota is exhausted."""
 
     resource: str = ""
     cause: Cause | None = None
 
 
 def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Shortage:
-    """Return what keeps the missing pods or claims of a gang from being made."""
+    """Return the ResourceQuota shortage, if any, that blocks the creation of the gang's missing pods or claims."""
     quotas = _of_namespace(view.known, workload)
     if workload.missing and workload.members:
         return for_pod(quotas, workload.members[0].pod)
@@ -41,9 +41,9 @@ def shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -
 def allowed_part(
     view: gang_views.GangView, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled, queued: bool
 ) -> observed_gangs.ObservedGang | None:
-    """Return the part of an elastic gang that may start while a quota keeps its other pods or claims from being made.
+    """Return the part of an elastic gang that may start while a ResourceQuota blocks its other pods or claims, or None.
 
-    A part that is `queued` goes on when the quota has room again: controllers may take minutes to try anew.
+    An already `queued` part stays valid after quota is freed, because controllers may take minutes to retry.
     """
     if workload.complete or workload.problem or any(member.pod.place for member in workload.members):
         return None
@@ -65,7 +65,7 @@ def allowed_part(
 
 
 def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
-    """Return whether the pods of a gang, or the claims that were made for them, take some of a quota's resource."""
+    """Return whether the gang's pods, or the claims generated for them, consume the ResourceQuota resource `resource`."""
     living = [member.pod for member in workload.members if not member.pod.gone]
     made = (view.known.claim(pod.namespace, ref.claim) for pod in living for ref in pod.claims if ref.template)
     claimed = (_claimed(claim.spec, view.known.device_classes()) for claim in made if claim is not None)
@@ -73,14 +73,14 @@ def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, 
 
 
 def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Cause | None:
-    """Return a quota that certainly could not hold a gang even without others."""
+    """Return a cause if a ResourceQuota is provably too small for the gang, even with no other workloads."""
     living = [member.pod for member in workload.members if not member.pod.gone]
     if not living:
         return None
     taken = [_taken_at_least(view, pod) for pod in living]
     for name, resource, most, _ in _limits(_of_namespace(view.known, workload)):
         each = [amounts.get(resource, Fraction(0)) for amounts in taken]
-        # Missing pods may be of another template, which asks for less.
+        # Missing pods may have another template with smaller requests.
         alike = resource in COUNTS or operators.of(workload.identity).uniform
         if sum(each) + (workload.missing * min(each) if alike else 0) > quantities.parse(most):
             size = len(living) + workload.missing
@@ -90,9 +90,9 @@ def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.Observe
 
 
 def bypassed(known: world.World, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, Cause]]:
-    """Yield each quota that does not count the devices of a gang although it is meant to.
+    """Yield each ResourceQuota that is meant to limit the gang's devices but does not count them, with a cause.
 
-    A quota of an extended resource sees nothing of pods to which the webhook gives claims in its place.
+    A quota on an extended resource misses pods whose request the webhook has replaced with a claim.
     """
     templates = {ref.template for member in workload.members for ref in member.pod.claims}
     used = {match["device_class"] for match in map(names.CLAIM_TEMPLATE.fullmatch, templates) if match}
@@ -115,13 +115,13 @@ def _hard(quota: JsonObject) -> JsonObject:
 
 
 def _is_for_all(quota: JsonObject) -> bool:
-    """Return whether a quota has no scopes; claims count only in such a one."""
+    """Return whether a ResourceQuota has no scopes. Only unscoped quotas count claims."""
     spec = quota.get("spec") or {}
     return not (spec.get("scopes") or spec.get("scopeSelector"))
 
 
 def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> Cause | None:
-    """Return a quota that has no room for another pod of a gang although no other pod counts in it."""
+    """Return a cause if the gang's own pods alone have exhausted a ResourceQuota, so that no further pod fits."""
     staying = [_asked(pod) for pod in living if not pod.deleting]
     for name, resource, most, now in _limits(quotas):
         each, used = [amounts.get(resource, Fraction(0)) for amounts in staying], quantities.parse(now)
@@ -132,14 +132,14 @@ def _used_up_alone(quotas: Iterable[JsonObject], living: Sequence[pods.Pod]) -> 
 
 
 def for_pod(quotas: Iterable[JsonObject], pod: pods.Pod) -> Shortage:
-    """Return what the quotas of a namespace lack for another pod like one that exists."""
+    """Return the ResourceQuota shortage, if any, that would block the creation of another pod like `pod`."""
     return _first_shortage(quotas, [_asked(pod)], "pod")
 
 
 def for_claims(
     quotas: Iterable[JsonObject], specs: Iterable[claims.Spec], classes: Mapping[str, device_classes.DeviceClass]
 ) -> Shortage:
-    """Return what they lack for one of some claims that are still to be made."""
+    """Return the ResourceQuota shortage, if any, that would block the creation of a claim with one of `specs`."""
     return _first_shortage(quotas, (_claimed(spec, classes) for spec in specs), "claim")
 
 
@@ -163,7 +163,7 @@ def _of_namespace(known: world.World, workload: observed_gangs.ObservedGang) -> 
 
 
 def _limits(quotas: Iterable[JsonObject]) -> Iterator[tuple[str, str, str, str]]:
-    """Yield quota, resource, limit and use; quotas for some pods only, by scope, are left out."""
+    """Yield (quota name, resource, hard limit, usage) for each resource of the unscoped quotas."""
     for quota in sorted(quotas, key=lambda item: str(item["metadata"]["name"])):
         if not _is_for_all(quota):
             continue
@@ -174,7 +174,7 @@ def _limits(quotas: Iterable[JsonObject]) -> Iterator[tuple[str, str, str, str]]
 
 
 def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fraction]:
-    """Return what a pod and the claims from its templates take of a quota."""
+    """Return a lower bound on the ResourceQuota usage of a pod and the claims generated from its templates."""
     taken = dict(_asked(pod))
     for resource in MEMORY:  # a pod's memory is rounded up to MiB
         taken[resource] = max(Fraction(0), taken[resource] - (1 << 20))
@@ -188,7 +188,7 @@ def _taken_at_least(view: gang_views.GangView, pod: pods.Pod) -> Mapping[str, Fr
 
 
 def _unshared(view: gang_views.GangView, pod: pods.Pod) -> list[pods.ClaimRef]:
-    """Return the claims of a pod but those that its PodGroup lists too: all pods of the group have one claim for each."""
+    """Return the pod's claims except those that its PodGroup lists too, which all pods of the group share."""
     group = view.objects.get(well_known.POD_GROUP, pod.namespace, pod.group) if pod.group else {}
     if group is None:
         return []
@@ -198,7 +198,7 @@ def _unshared(view: gang_views.GangView, pod: pods.Pod) -> list[pods.ClaimRef]:
 
 
 def _asked(pod: pods.Pod) -> Mapping[str, Fraction]:
-    """Return what a pod takes of a quota, by the names that quotas have for it."""
+    """Return a pod's ResourceQuota usage by resource name."""
     cpu, memory = Fraction(pod.cpu_milli, 1000), Fraction(pod.memory_mib << 20)
     extended = {f"requests.{name}": Fraction(count) for name, count in pod.extended}
     named = {"requests.cpu": cpu, "cpu": cpu, "requests.memory": memory, "memory": memory}
@@ -206,7 +206,7 @@ def _asked(pod: pods.Pod) -> Mapping[str, Fraction]:
 
 
 def _claimed(spec: claims.Spec, classes: Mapping[str, device_classes.DeviceClass]) -> Mapping[str, Fraction]:
-    """Return what a claim takes of a quota: of a prioritised list the most that each class may give."""
+    """Return a claim's ResourceQuota usage. A prioritised list counts with its largest alternative for each class."""
     devices: Counter[str] = Counter()
     for request in spec.requests:
         most: Counter[str] = Counter()

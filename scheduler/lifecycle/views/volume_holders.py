@@ -1,8 +1,8 @@
-"""Which gangs leave a volume that is for one pod at a time, as pods do where kube-scheduler preempts.
+"""Preempts gangs for their ReadWriteOncePod volumes, as kube-scheduler does with single pods.
 
-kube-scheduler evicts the pod that has a ReadWriteOncePod volume for a more important one. A gated pod never gets there, since
-no plan is made for it before it can have its volume. So Muster evicts, with ``--preempt execute``, gangs that the machine may
-evict too, and only where the other gang fits afterwards. Pods that Muster did not place stay.
+A gated pod never reaches kube-scheduler's preemption, because it gets no plan until its volume is available. With
+``--preempt execute``, Muster therefore evicts the holders itself, if the decision machine could preempt them too and
+the waiting gang then fits. Pods that Muster did not place are never evicted.
 """
 
 from collections.abc import Collection, Mapping
@@ -16,19 +16,19 @@ from scheduler.objects import volumes
 from scheduler.workloads import identities, observed_gangs
 
 KEPT_S = 60.0
-"""A volume is kept so long for the gang that another one has left it for, once it is free."""
+"""How long a volume stays reserved for the preempting gang once it is free."""
 
 ClaimKey = tuple[str, str]
 
 
 @dataclass(slots=True, eq=False)
 class VolumeHolders:
-    """Gangs that have volumes for themselves.
+    """Selects the gangs to preempt for ReadWriteOncePod volumes, and reserves the volumes for the preemptor.
 
     Attributes
     ----------
     members : Mapping of str to str
-        Gangs by the UIDs of their pods.
+        Maps pod UIDs to gang keys.
     """
 
     view: gang_views.GangView
@@ -39,7 +39,10 @@ class VolumeHolders:
     priorities: workload_priorities.WorkloadPriorities
 
     def leaving(self, gang: tracked_gangs.TrackedGang, now: float) -> list[str]:
-        """Return the gangs that have to leave for one that waits for their volumes; none where that would not be enough."""
+        """Return the gangs to preempt so that `gang` gets its ReadWriteOncePod volumes, and reserve those volumes.
+
+        The result is empty if the preemption would not let the gang start.
+        """
         if not self.machine.config.preempt:
             return []
         known, claims = self.view.known, self._for_one_pod(gang)
@@ -56,7 +59,7 @@ class VolumeHolders:
         return sorted(leaving)
 
     def forget(self, now: float) -> None:
-        """Keep volumes no more for gangs that have their places, are gone, or did not start in time."""
+        """Drop the volume reservations that have expired, or whose gangs have a plan or are gone."""
         known, gangs = self.view.known, self.registry.gangs
         kept = {
             claim: (key, until)
@@ -68,13 +71,13 @@ class VolumeHolders:
             known.gangs.announce(subscriptions.RESERVED_VOLUMES)
 
     def _keep(self, claims: list[ClaimKey], gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Keep volumes for a gang from now on."""
+        """Reserve the volumes of `claims` for the gang for `KEPT_S`."""
         if claims:
             self.view.known.kept_volumes |= dict.fromkeys(claims, (gang.key, now + KEPT_S))
             self.registry.look_at(gang, now + KEPT_S / 2)
 
     def _for_one_pod(self, gang: tracked_gangs.TrackedGang) -> list[ClaimKey]:
-        """Return the claims of a gang's pods whose volumes are for one pod."""
+        """Return the gang's PersistentVolumeClaims that have the access mode ReadWriteOncePod."""
         claims: Mapping[ClaimKey, volumes.VolumeClaim] = self.view.known.store["volumeclaims"]
         named = {(entry.pod.namespace, volume.claim) for entry in gang.workload.members for volume in entry.pod.volumes}
         return sorted(key for key in named if key in claims and volumes.FOR_ONE_POD in claims[key].modes)
@@ -82,7 +85,7 @@ class VolumeHolders:
     def _fits_without(
         self, gang: tracked_gangs.TrackedGang, leaving: set[str], holders: Collection[str], now: float
     ) -> bool:
-        """Return whether a gang fits when others are gone that may be evicted for it."""
+        """Return whether the gang may preempt all `leaving` gangs, and would fit afterwards."""
         machine, seen = self.machine, self._as_if_gone(gang, holders)
         if seen is None or not seen.complete or seen.gang is None or not seen.gang.preempts:
             return False
@@ -94,7 +97,7 @@ class VolumeHolders:
     def _as_if_gone(
         self, gang: tracked_gangs.TrackedGang, holders: Collection[str]
     ) -> observed_gangs.ObservedGang | None:
-        """Return what a gang would be without some pods."""
+        """Derive the gang as if the pods `holders` (UIDs) did not exist."""
         known, identity = self.view.known, gang.workload.identity
         known.thought_away = frozenset(holders)
         try:

@@ -1,4 +1,4 @@
-"""Whether a gang that waits has a use for the room of pods that do no work."""
+"""Checks whether a waiting gang could use the capacity that idle pods hold."""
 
 import itertools
 import math
@@ -11,16 +11,16 @@ from scheduler.placement import placements
 from scheduler.snapshot import snapshots
 
 TRIED = 32
-"""Waiting gangs for which a place is looked for, the smallest first: the control loop stands still meanwhile."""
+"""The maximum number of waiting gangs to try, smallest first. The searches block the control loop."""
 
 
 def is_selected(machine: decision_machine.Machine, holder: str, node: str) -> bool:
-    """Return whether a gang that is as important as the `holder` lacks room, and may use a node."""
+    """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on `node`."""
     return is_any_selected(machine, holder, frozenset({node}))
 
 
 def is_any_selected(machine: decision_machine.Machine, holder: str, nodes: frozenset[str]) -> bool:
-    """Return the same of one of several nodes, in one pass over the gangs that wait."""
+    """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on any of `nodes`."""
     least = machine.held[holder].gang.as_victim if holder in machine.held else math.inf
     rivals = (gang for gang, _ in _lacking(machine, holder) if gang.priority >= least)
     return any(preemptible_gangs.selects_any(machine, gang, nodes) for gang in rivals)
@@ -32,7 +32,11 @@ def is_needed(
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> bool:
-    """Return whether a gang that may evict the `holder` fits only once the `idle` grants are free, on a node of its `own`."""
+    """Return whether a waiting gang needs the idle grants `own` of `holder`.
+
+    That gang must be allowed to evict `holder`, fit only once the `idle` grants are freed, and then use a node of
+    `own`.
+    """
     return bool(needed_nodes(machine, holder, own, idle))
 
 
@@ -42,7 +46,7 @@ def needed_nodes(
     own: Sequence[snapshots.Grant],
     idle: Sequence[tuple[gangs.Gang, snapshots.Grant]],
 ) -> set[int]:
-    """Return the nodes of the `own` grants that the smallest such gang would use; see `is_needed`."""
+    """Return the nodes of the `own` grants that the smallest waiting gang which needs them would use. See `is_needed`."""
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
@@ -70,7 +74,7 @@ def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 
 
 def _lacking(machine: decision_machine.Machine, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
-    """Yield the other gangs that have quota and lack room, with the grants of their pods that run."""
+    """Yield the other gangs that have quota but wait for capacity, each with the grants of its running pods."""
     yield from ((entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.allows(entry.gang))
     for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.held:

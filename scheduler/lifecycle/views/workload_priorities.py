@@ -16,7 +16,7 @@ def given(gang: gangs.Gang, workload: kueue.Workload) -> gangs.Gang:
 
 @dataclass(slots=True, eq=False)
 class WorkloadPriorities:
-    """Workloads by the object that they stand for."""
+    """Indexes Kueue Workloads by their owner, in order to apply their priorities to gangs."""
 
     known: world.World
     _by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
@@ -26,7 +26,7 @@ class WorkloadPriorities:
             self.take(change)
 
     def take(self, change: mirror.Change) -> None:
-        """Keep which Workload is whose."""
+        """Update the index of Workloads by owner from a change in the mirror."""
         if change.kind != kueue.WORKLOADS:
             return
         if change.before is not None and (keys := self._by_owner.get(change.before.owner.uid)):
@@ -46,9 +46,10 @@ class WorkloadPriorities:
         return replace(workload, gang=given(workload.gang, admitted))
 
     def _present(self, workload: observed_gangs.ObservedGang) -> kueue.Workload | None:
-        """Return the Workload that the pods name, as those of a group do, else one of their owner.
+        """Return the gang's Kueue Workload, found by the pods' annotation or else by their owner, or None.
 
-        One that has not finished goes first: an elastic job gets a new one when it grows, and its pods name the old one.
+        An unfinished Workload is preferred, because a growing elastic job gets a new one while its pods still name the
+        old one.
         """
         namespace, store = workload.identity.namespace, self.known.store[kueue.WORKLOADS]
         named = [

@@ -13,16 +13,16 @@ from scheduler.workloads import plans
 def writable(
     view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None
 ) -> bool:
-    """Return whether all pods can still be placed."""
+    """Return whether the gang has pods, and none of them blocks the writing of its placement."""
     return bool(gang.workload.members) and not first_obstacle(view, gang, compiled)
 
 
 def first_obstacle(
     view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled | None = None
 ) -> Cause | None:
-    """Return why the devices of a gang can't be written yet: a pod is about to go, or runs by another plan.
+    """Return why the gang's placement can't be written yet, such as a terminating pod or one bound elsewhere, or None.
 
-    Without a fleet, no pod counts as made with the node that was chosen for it.
+    A pod that was created with `nodeName` set to its chosen node is accepted only if `compiled` is given.
     """
     had = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
     grants = gang.placement.grants if gang.placement else ()
@@ -43,10 +43,10 @@ def first_obstacle(
 
 
 def outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compiled: fleet.Compiled) -> bool:
-    """Return whether the places of a gang were chosen before another pod was planned that they depend on.
+    """Return whether the gang's placement rests on stale constraints and must be chosen again.
 
-    So they were on a node that has just come, of which the gang does not know yet what other drivers publish there,
-    or that its volumes count for a limit.
+    A pod that it depends on may have been planned since. Or a node is new, and the placement ignores its volume limits
+    or the devices of other drivers.
     """
     with view.known.unchanged():
         return _outdated(view, gang, compiled)
@@ -78,5 +78,5 @@ def _outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compil
 
 
 def unwritten(plan: plans.Plan, before: plans.Plan | None) -> bool:
-    """Return whether a plan has other pods than the one before."""
+    """Return whether `plan` needs a write, because its pods differ from those of the plan `before`."""
     return before is None or {pod.uid for pod in plan.pods} != {pod.uid for pod in before.pods}
