@@ -1,7 +1,7 @@
-"""The running scheduler: one server, one mirror, and a loop that leads while it holds the Lease.
+"""The scheduler process: HTTP servers, a mirror of the cluster, and a control loop that leads while it holds the Lease.
 
-A replica that does not lead follows the cluster too and answers the extender and the webhook, but plans and writes
-nothing. When it begins to lead it keeps its mirror, once that has proved to have what its predecessor wrote last.
+A standby replica also watches the cluster and serves the extender and the webhook, but never plans or writes. On
+becoming the leader, it keeps its mirror after verifying that the mirror has the previous leader's last writes.
 """
 
 import asyncio
@@ -37,24 +37,24 @@ if TYPE_CHECKING:
     from scheduler.service.tracing import exporter
 
 LEASE: dict[str, Any] = {}
-"""Other times than those of `lease`; tests are in a hurry."""
+"""Overrides for the timings of `lease.Lease`, which tests use to speed up elections."""
 
 log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
 class Scheduler:
-    """One replica.
+    """One replica of the scheduler. It runs a sequence of terms, each a period as the leader or as a standby.
 
     Attributes
     ----------
     loop : ControlLoop or None
-        Of the last term that was synced; None before the first.
+        The loop of the latest synced term, or None before the first sync.
     live : bool
-        Whether that term still runs.
+        Whether that term is still running.
     leading : bool
     connect : callable, optional
-        Makes another client, for the Lease. Without it the Lease is renewed on the event loop that plans.
+        Creates a separate API client for the Lease. Without it, the Lease is renewed on the main event loop.
     """
 
     config: Config
@@ -81,7 +81,7 @@ class Scheduler:
         self._mounted = files.Files.of(dict(self.config))
 
     async def run(self) -> None:
-        """Serve and lead until cancelled."""
+        """Run the HTTP servers and take part in leader election until cancelled."""
         self.api.observe = self.meters.requests.observe
         webs = self.webs()
         async with asyncio.TaskGroup() as group:
@@ -112,7 +112,7 @@ class Scheduler:
             yield elections.ThreadedLease(lease.Lease(thread.api, *names, **LEASE), thread)
 
     def webs(self) -> list[uvicorn.Server]:
-        """Return the servers of extender, webhook, probes and metrics."""
+        """Create the HTTP servers for the extender, the webhook, the probes and the metrics."""
         explanations = explanation.Explainer(
             self.identity, self.present, self.decisions, self.past, memory_uses.MemoryUses(self.config.prometheus)
         ).routes()
@@ -120,18 +120,18 @@ class Scheduler:
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 
     def known(self) -> world.World | None:
-        """Return what is known of the cluster, None before the first sync."""
+        """Return the cluster cache, or None before the first sync."""
         return self.loop.known if self.loop is not None else None
 
     def present(self) -> control_loop.ControlLoop | None:
-        """Return the control loop of the term that runs; None before the first sync, and between two terms."""
+        """Return the running control loop, or None before the first sync and during a change of leadership."""
         return self.loop if self.live else None
 
     def decisions(self) -> extenders.Decisions | None:
-        """Return what answers the extender now.
+        """Return the object that answers extender requests, or None during a change of leadership.
 
-        Nothing does between two terms: what the last one knew stands still, while pods are released that it has no plan
-        of. When kube-scheduler is refused such a pod, it comes back to it after minutes.
+        The previous term's state is then frozen while new pods are ungated. If the extender wrongly refused such a pod,
+        kube-scheduler would retry only after minutes.
         """
         return self._answers.current() if self.live else None
 
@@ -140,7 +140,7 @@ class Scheduler:
             await loop.catch_up()
 
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
-        """Follow the cluster until cancelled, or the term is over; plan and write in a term above 0."""
+        """Run one term until it ends or is cancelled: as the leader if `number` is positive, otherwise as a standby."""
         standby, self._standby = self._standby, None
         observer = self._observer() if number else observers.Observer()
         term = terms.Term(
@@ -165,7 +165,7 @@ class Scheduler:
             self._answers.reset()
             self._standby = None if number else loop
             if standby is None:
-                heap.settle()  # only now is all that the term before knew garbage
+                heap.settle()  # the previous term's state has only now become garbage
             else:
                 standby.retire()
                 heap.freeze()
@@ -177,7 +177,7 @@ class Scheduler:
                 self.leading = False
 
     def _observer(self) -> observers.Observer:
-        """Return what passes on to metrics and traces what a leader does."""
+        """Return an observer that forwards the leader's activity to the metrics, the history and the traces."""
         listeners = (self.meters.work, self.past)
         if self.tracing is None:
             return observers.Observer(listeners)

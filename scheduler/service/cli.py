@@ -24,7 +24,7 @@ with lazy_imports.deferred():
 
 
 def settings(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command an option for each setting."""
+    """Add a command-line option for each field of `config.Config` to a click command."""
     files = ("policy", "quotas", "fabric", "kubeconfig", "tls_certificate", "tls_key", "client_ca")
     return options.options(config.Config, command, files)
 
@@ -83,7 +83,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _report(problems: Sequence[BaseException]) -> int:
-    """Say in a sentence what keeps the scheduler from working."""
+    """Print each error on one line of stderr, and return the exit code 1."""
     for problem in problems:
         if isinstance(problem, ExceptionGroup):
             _report(problem.exceptions)

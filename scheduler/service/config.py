@@ -17,10 +17,10 @@ def _duration(value: object) -> str:
 Duration = Annotated[str, pydantic.BeforeValidator(_duration)]
 
 Way = Literal["never", "offer", "execute"]
-"""How far Muster goes to make room for a gang."""
+"""Whether preemption or defragmentation is disabled, only suggested in Events, or carried out."""
 
 PATIENCE_S = 3600.0
-"""For how long a gang is overtaken that waits for room, where neither `patience_s` nor the queue says it."""
+"""The default starvation deadline in seconds, used if `patience_s` is unset and the queue mode is not `quick`."""
 
 
 class Config(pydantic.BaseModel):
@@ -224,20 +224,20 @@ class Config(pydantic.BaseModel):
 
     @property
     def patience(self) -> float:
-        """Return `QueueConfig.patience_s`."""
+        """Return the starvation deadline in seconds for `QueueConfig.patience_s`, with the queue mode's default applied."""
         if self.patience_s is None:
             return 0.0 if self.queue == "quick" else PATIENCE_S
         return self.patience_s
 
     @property
     def limits(self) -> time_limits.TimeLimits:
-        """Return `QueueConfig.limits`."""
+        """Return the cluster's default minimum run time, soft time limit and time limit for `QueueConfig.limits`."""
         given = (self.min_runtime, self.soft_time_limit, self.time_limit)
         return time_limits.TimeLimits(*(time_limits.duration_s(each) or None for each in given))
 
     @property
     def offers(self) -> tuple[Literal["preempt", "defragment"], ...]:
-        """Return the ways of making room that are offered and not carried out."""
+        """Return which of preemption and defragmentation are only suggested, and not carried out."""
         ways: tuple[Literal["preempt", "defragment"], ...] = ("preempt", "defragment")
         return tuple(way for way in ways if getattr(self, way) == "offer")
 

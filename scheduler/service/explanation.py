@@ -1,4 +1,4 @@
-"""The questions that the running scheduler answers over HTTP: what is asked, and who answers it."""
+"""The scheduler's HTTP API under ``/explain``: its endpoints and their handlers."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
@@ -35,10 +35,10 @@ from scheduler.web.extender_api import extenders
 MANIFEST = "Objects as for kubectl apply, YAML or JSON: pods, owners of pods, claims and claim templates."
 
 REPLICAS = 1000
-"""Copies of a gang that are counted."""
+"""The maximum number of copies of a gang that a capacity query counts."""
 
 MANY = 5000
-"""Gangs or nodes in one answer."""
+"""The maximum number of gangs or nodes in one response."""
 
 OF_MANIFEST = (
     explain_routes.Parameter("namespace", "Of objects that name none.", str, "default"),
@@ -48,7 +48,7 @@ OF_MANIFEST = (
 )
 
 TURNS, TURN_S = 20, 0.1
-"""How often, and after what time, it is looked whether the control loop has taken its next turn."""
+"""The number of retries, and their interval, while a query waits for the control loop's next iteration."""
 
 NAMESPACE = explain_routes.Parameter("namespace", "Namespace.")
 NAME = explain_routes.Parameter("name", "Name.")
@@ -59,18 +59,18 @@ Ask = Callable[[explain_routes.ExplainRequest], Awaitable[msgspec.Struct]]
 
 @dataclass(slots=True, eq=False)
 class Explainer:
-    """Answers for one replica.
+    """Serves the explain API of one replica.
 
     Parameters
     ----------
     loop : callable
-        The control loop of the present term, None before the first sync and between two terms.
+        Returns the running control loop, or None before the first sync and during a change of leadership.
     decisions : callable
-        The extender's.
-    past : Story
-        What was decided.
+        Returns the object that answers extender requests.
+    past : History
+        The recent scheduling decisions.
     memory : MemoryUses
-        Of the GPUs.
+        The source of GPU memory usage.
     """
 
     identity: str
@@ -81,14 +81,14 @@ class Explainer:
     _slow: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime)
 
     def routes(self) -> tuple[Route, ...]:
-        """Return the routes of all questions, and of the document that describes them."""
+        """Return the HTTP routes of the explain API, its OpenAPI document and the console's pages."""
         asked = self.questions()
         version = metadata.version("muster-scheduler")
         described = openapi.route(asked, answer_types.Problem, version)
         return *explain_routes.routes(asked, problem), described, *pages.routes()
 
     def questions(self) -> tuple[explain_routes.Question, ...]:
-        """Return everything that may be asked."""
+        """Return the definitions of all explain endpoints, with namespace access control applied."""
         at_most = explain_routes.Parameter("limit", "Most to list.", int, 500, MANY)
         kind = explain_routes.Parameter(
             "kind", "Kind of the owner (JobSet, Job, ...), Annotated, Pod, or `gang` for any."
@@ -183,7 +183,7 @@ class Explainer:
         return tuple(replace(question, ask=self._limited(question)) for question in asked)
 
     def _limited(self, question: explain_routes.Question) -> Ask:
-        """Return what answers a question without the names that the caller may not see."""
+        """Wrap an endpoint's handler to check namespace permissions and redact the names that the caller may not see."""
 
         async def ask(asked: explain_routes.ExplainRequest) -> msgspec.Struct:
             readable, namespace = asked.readable, asked.words.get("namespace", "")
@@ -206,19 +206,14 @@ class Explainer:
         return ask
 
     def _explainer(self, asked: explain_routes.ExplainRequest) -> explain_gangs.Explain:
-        """Return who answers now.
-
-        Raises
-        ------
-        NotSynced
-        """
+        """Return an `Explain` for this request on the running control loop. Raise `NotSynced` if there is none."""
         loop = self.loop()
         if loop is None:
             raise problems.NotSynced("this replica is not synced with the API server yet; retry in a second")
         return explain_gangs.Explain(loop, self.identity, self.past, self._verdict, readable=asked.readable)
 
     def _verdict(self, pod: pods.Pod) -> explain_gangs.NodeVerdicts:
-        """Return what the extender says of all nodes of the fleet."""
+        """Run the extender's filter and scoring for a pod on all nodes, and return the ranked nodes and the refusals."""
         loop, deciding = self.loop(), self.decisions()
         if loop is None or deciding is None:
             raise problems.NotSynced("this replica is not synced with the API server yet; retry in a second")
@@ -247,7 +242,7 @@ class Explainer:
     async def _recorded(
         self, explainer: explain_gangs.Explain, words: Mapping[str, str], problem: str
     ) -> msgspec.Struct:
-        """Return a gang that only the decision log knows."""
+        """Explain a gang that is no longer tracked from the decision log, or raise `NotFound` with `problem`."""
         journal, by = explainer.loop.journal, explainer.by()
         if not isinstance(journal, journals.Journal):
             raise problems.NotFound(problem)
@@ -289,7 +284,10 @@ class Explainer:
         return await self._slow.run(explain_policies.job(self._explainer(asked), sources))
 
     async def _manifest(self, asked: explain_routes.ExplainRequest) -> manifest.Manifest:
-        """Read what was sent, if the caller may read the gangs of all its namespaces: they show what others hold there."""
+        """Parse the manifest in the request body, and require that the caller may read gangs in all its namespaces.
+
+        The response would reveal what other workloads hold there.
+        """
         known = self._explainer(asked).loop.known
         read = await asyncio.to_thread(manifest.parse, asked.body, asked.words["namespace"])
         namespaces = read.namespaces()
@@ -300,7 +298,11 @@ class Explainer:
         return read
 
     async def _trial(self, asked: explain_routes.ExplainRequest) -> explain_whatif.Trial:
-        """Read a question; labels of nodes that no pod asked for before are there after the control loop's next turn."""
+        """Prepare a what-if trial for the request's manifest.
+
+        Retry briefly if it selects node labels that no pod has used, because the control loop's next iteration compiles
+        them.
+        """
         read = await self._manifest(asked)
         for _ in range(TURNS):
             try:
@@ -311,12 +313,7 @@ class Explainer:
 
 
 def _require(readable: readable_namespaces.ReadableNamespaces, namespaces: Iterable[str]) -> None:
-    """Refuse a question about namespaces that the caller may not read.
-
-    Raises
-    ------
-    Forbidden
-    """
+    """Raise `Forbidden` unless the caller may read all `namespaces`."""
     if closed := sorted(namespace for namespace in namespaces if namespace not in readable):
         raise problems.Forbidden(
             f"this needs the permission to list gangplacements.muster.dev in namespace {', '.join(closed[:8])}"
@@ -324,5 +321,5 @@ def _require(readable: readable_namespaces.ReadableNamespaces, namespaces: Itera
 
 
 def problem(status: int, detail: str) -> answer_types.Problem:
-    """Return the body of an error."""
+    """Return the problem details body of an HTTP error response."""
     return answer_types.Problem(type="about:blank", title=HTTPStatus(status).phrase, status=status, detail=detail)

@@ -1,4 +1,4 @@
-"""Whom kube-scheduler may evict for other pods, and what becomes free: for the extender's preempt verb."""
+"""Data for the extender's preempt verb: which pods kube-scheduler may preempt, and what that would free."""
 
 import time
 from collections.abc import Iterator, Mapping
@@ -15,10 +15,11 @@ from scheduler.web.extender_api import answers
 
 @dataclass(frozen=True, slots=True)
 class HoldersByPod(Mapping[str, answers.Holder]):
-    """What goes with each pod, by UID, read from the machine at every call.
+    """A live mapping from a preemptible pod's UID to the pods that are evicted with it and the grants that this frees.
 
-    A pod of a gang goes with its whole gang, and only where the gang is preemptible and all its devices are counted; a pod
-    of no gang goes alone. Devices of a claim that several pods share stay as long as one of those pods does.
+    A gang member maps to its whole gang, and is present only if the gang is preemptible and all its devices are
+    accounted for. Any other pod maps to itself. The devices of a shared claim stay allocated while any of its pods
+    remains.
     """
 
     loop: control_loop.ControlLoop
@@ -55,7 +56,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         return answers.Holder(tuple(alive), held[key].placement.grants)
 
     def _recognised(self, pod: pods.Pod) -> answers.Holder:
-        """Return the gang of a pod by what a replica that does not lead sees of it."""
+        """Return a pod's entry on a standby replica, deriving its gang from the mirror. Raise `KeyError` if it is protected."""
         identity = self.loop.known.gangs.gang_of((pod.namespace, pod.name))
         for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
             alive = [entry.pod for entry in workload.members if not entry.pod.gone]
@@ -73,7 +74,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         return answers.Holder((pod.uid,), tuple(self._grants(pod)))
 
     def _grants(self, pod: pods.Pod) -> Iterator[snapshots.Grant]:
-        """Yield what strangers' books have under the pod and under claims that no other pod uses."""
+        """Yield the grants that are accounted as foreign usage for the pod and for the claims that only it uses."""
         known, books = self.loop.known, self.loop.machine.foreign
         holders = [f"pod/{pod.uid}"]
         for ref in pod.claims:

@@ -1,4 +1,4 @@
-"""Reports to the machine which gangs PodDisruptionBudgets protect, so that of equal gangs others leave first."""
+"""Reports to the decision machine which gangs PodDisruptionBudgets protect, so that it prefers unprotected victims."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,14 +13,15 @@ if TYPE_CHECKING:
     from scheduler.service.loop import decisions
 
 BUDGETS = "budgets"
-"""The kind of the mirror."""
+"""The name of the mirror's store of PodDisruptionBudgets."""
 
 
 @dataclass(slots=True, eq=False)
 class BudgetUpdates:
-    """Compares the budgets of running gangs with what was last reported to the machine.
+    """Keeps the decision machine's view of the PodDisruptionBudgets of running gangs up to date.
 
-    The status of a budget is behind our own evictions: it is read as it will be when its controller has counted them.
+    A budget's status lags behind Muster's own evictions, so these are subtracted until the disruption controller has
+    counted them.
     """
 
     core: "decisions.Decisions"
@@ -34,7 +35,7 @@ class BudgetUpdates:
             self.take(change)
 
     def take(self, change: mirror.Change) -> None:
-        """Keep the budgets of each namespace."""
+        """Update the index of budgets by namespace from a change in the mirror."""
         if change.kind != BUDGETS:
             return
         namespace, name = change.key
@@ -47,7 +48,7 @@ class BudgetUpdates:
             del self._budgets[namespace]
 
     def update(self, now: float) -> None:
-        """Look at the gangs of the namespaces whose budgets changed, or where gangs had to leave."""
+        """Re-evaluate the budgets of all gangs in the namespaces where a budget changed or pods were evicted."""
         evicted, self.core.evicted = self.core.evicted, []
         for pod in evicted:
             self._leaving.setdefault(pod.namespace, set()).add(pod.uid)
@@ -59,16 +60,16 @@ class BudgetUpdates:
             for gang in list(self.core.registry.gangs.values()):
                 if gang.workload.identity.namespace in moved:
                     self.update_gang(gang, now)
-                    if self.core.machine.lacks_pods(gang.key):  # a budget may have kept it from moving
+                    if self.core.machine.lacks_pods(gang.key):  # a budget may have blocked its restart
                         self.core.registry.look_at(gang, now + patience.RENEW_S)
 
     def follow_progress(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Look at a gang whose pods have only been bound, started or become ready, which matters to budgets alone."""
+        """Re-evaluate a gang's budgets, if its namespace has any, after its pods were bound, started or became ready."""
         if gang.workload.identity.namespace in self._budgets:
             self.update_gang(gang, now)
 
     def update_gang(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
-        """Look at one gang, whose pods may have changed."""
+        """Evaluate the budgets that cover a running gang, and send any changes to the decision machine."""
         machine = self.core.machine
         namespace = gang.workload.identity.namespace
         budgets = self._corrected.get(namespace) or list(self._budgets.get(namespace, {}).values())
@@ -90,7 +91,7 @@ class BudgetUpdates:
                 self.core.decide(events.BudgetAllows(key, allowed), now)
 
     def _correct(self, namespace: str) -> None:
-        """Count the pods of a namespace for its budgets, until these have counted all that left."""
+        """Subtract recent evictions from a namespace's budgets, until their status reflects those evictions."""
         known, leaving = self.core.known, self._leaving[namespace]
         there = known.indexed.in_namespace(namespace)
         budgets = list(self._budgets.get(namespace, {}).values())

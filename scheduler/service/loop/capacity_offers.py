@@ -1,4 +1,4 @@
-"""When to look for what would let waiting gangs start, so that looking never holds the loop up for long."""
+"""Rate-limits the search for offers, which are suggested preemptions or moves that would let a waiting gang start."""
 
 import math
 import time
@@ -9,33 +9,33 @@ from scheduler.gang import capacity_search, decision_machine
 from scheduler.gang.reservations.reserved_capacity import Purpose
 
 LOOKED = 16
-"""Gangs at the head of the queue for which it is looked; the others come nearer first."""
+"""The number of gangs at the head of the queue for which offers are searched."""
 
 GAP_S = 0.5
-"""At most one search in this time."""
+"""The minimum interval between two searches."""
 
 SHARE = 10.0
-"""And none before so many times what the last one took: some tenths of a second on a large fleet."""
+"""The minimum pause after a search, as a multiple of its duration. A search takes tenths of a second in a large cluster."""
 
 AGAIN_S = 5.0
-"""A gang is looked at again after this, if the fleet has changed."""
+"""The minimum interval between searches for the same gang. A search is repeated only if the cluster has changed."""
 
 BEHIND_S = 0.5
-"""Between two of the gangs behind those: nobody looks for room for them, but what they lack is said anew."""
+"""The interval between status refreshes of gangs further back in the queue, for which no offers are searched."""
 
 
 @dataclass(slots=True, eq=False)
 class RoomSearch:
-    """What was looked for.
+    """Schedules the searches for offers at the head of the queue, and status refreshes for the other waiting gangs.
 
     Attributes
     ----------
     standing : dict of gang to Offer
-        RoomSearch that hold, as far as was looked.
+        The offer from each gang's latest search.
     _behind : list of str
-        Gangs behind the first that are still to be told what they lack by now.
+        Gangs beyond the first `LOOKED` whose wait reason still needs a refresh.
     _told_of : int
-        The fleet of which they are told, by `_fleet`.
+        The `_fleet` hash for which that refresh was started.
     """
 
     clock: Callable[[], float] = time.perf_counter
@@ -47,13 +47,16 @@ class RoomSearch:
     _next_at: float = -math.inf
 
     def due(self, core: decision_machine.Machine) -> float:
-        """Return when the next search is due; infinite for never."""
+        """Return the time of the next search or status refresh, or infinity."""
         first = max(self._free_at, min((at for _, at in self._waiting(core)), default=math.inf))
         news = len(core.queue.waiting) > LOOKED and self._told_of != _fleet(core)
         return min(first, self._next_at) if news or self._behind else first
 
     def turn(self, core: decision_machine.Machine, now: float) -> Iterator[tuple[str, capacity_search.Offer | None]]:
-        """Yield what came of a search, if one was due: None where others could make no room."""
+        """Run at most one search if the rate limit allows, and yield (gang name, offer) for each status to refresh.
+
+        The offer is None if no preemption or move helps, or if the gang is too far back to get a search.
+        """
         for name in [name for name in self._asked if name not in core.queue.waiting]:
             del self._asked[name]
             self.standing.pop(name, None)
@@ -72,7 +75,7 @@ class RoomSearch:
         yield name, offer
 
     def _next_behind(self, core: decision_machine.Machine, now: float) -> str:
-        """Return a gang behind the first that is to be told what it lacks by now, "" for none."""
+        """Return the next gang beyond the head of the queue whose wait reason needs a refresh, or ""."""
         if now < self._next_at:
             return ""
         if not self._behind and self._told_of != _fleet(core) and len(core.queue.waiting) > LOOKED:
@@ -86,16 +89,16 @@ class RoomSearch:
         return ""
 
     def pause(self, now: float) -> None:
-        """Search for nothing during `GAP_S`."""
+        """Suspend searches for `GAP_S`."""
         self._free_at = max(self._free_at, now + GAP_S)
 
     def forget(self) -> None:
-        """Look again at every gang: what is said of it may have changed though the fleet has not."""
+        """Mark all waiting gangs for a new search or refresh. Their messages can change even if capacity does not."""
         self._told_of = -1
         self._asked = {name: (-1, at) for name, (_, at) in self._asked.items()}
 
     def _waiting(self, core: decision_machine.Machine) -> Iterator[tuple[str, float]]:
-        """Yield the first waiting gangs with the time from which they may be looked at."""
+        """Yield the gangs at the head of the queue whose last search is outdated, each with the earliest time for the next."""
         for _, entry in zip(range(LOOKED), core.queue.in_order(), strict=False):
             asked, at = self._asked.get(entry.gang.name, (-1, -math.inf))
             if asked != _state(core):
@@ -104,16 +107,16 @@ class RoomSearch:
 
 @dataclass(slots=True, eq=False)
 class ImmediateSearch:
-    """Looks for gangs that are in the queue only until Kueue has its answer, and so can't wait for their turn.
+    """Searches for offers without delay, for gangs that are queued only until Kueue's admission check is answered.
 
-    Such questions come in bursts. So searches may use their `SHARE` of the next `AGAIN_S` in advance.
+    These requests come in bursts, so searches may use the time budget (`SHARE`) of the next `AGAIN_S` in advance.
     """
 
     clock: Callable[[], float] = time.perf_counter
     _free_at: float = -math.inf
 
     def offer(self, core: decision_machine.Machine, name: str, now: float) -> capacity_search.Offer | None:
-        """Return what would let a gang start; None also where there is no time to look."""
+        """Return a preemption or move that would let the gang start, or None if there is none or the time budget is spent."""
         if not core.config.offers or self._free_at > now + AGAIN_S:
             return None
         began = self.clock()
@@ -123,23 +126,23 @@ class ImmediateSearch:
 
 
 def _first(core: decision_machine.Machine) -> str:
-    """Return the gang that others are said to be behind; "" where they may overtake."""
+    """Return the name of the gang that blocks the head of the queue, or "" in queue modes that allow overtaking."""
     head = core.queue.head() if core.config.mode in ("fifo", "easy") else None
     return head.gang.name if head else ""
 
 
 def _rivals(core: decision_machine.Machine) -> int:
-    """Return how many tenants wait, where their shares decide who is first."""
+    """Return the number of tenants with waiting gangs if fair sharing is on, otherwise 0."""
     return len(core.queue.of_tenant) if core.ledger.tree.fair else 0
 
 
 def _fleet(core: decision_machine.Machine) -> int:
-    """Return a number that changes with what is free, and with who is first."""
+    """Return a hash that changes with the free capacity and with the head of the queue."""
     return hash((core.snapshot.version, _first(core), _rivals(core)))
 
 
 def _state(core: decision_machine.Machine) -> int:
-    """Return a number that changes with what is free or kept, with who is first, and with who may leave."""
+    """Return a hash of the inputs of an offer: free capacity, reservations, the head of the queue and possible victims."""
     starving = core.reservations.starving
     kept = starving and (starving.owner.name, starving.nodes), frozenset(core.reservations.of(Purpose.QUOTA))
     timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_limit)

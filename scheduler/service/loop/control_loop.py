@@ -1,8 +1,8 @@
-"""Drives the decision machine with what happens in the cluster, and has its effects carried out.
+"""The control loop, which feeds cluster changes to the decision machine and carries out its effects.
 
-One loop, one turn at a time: everything that changed since the last turn becomes events in a fixed order, and the effects
-of each event are handed to the executor before the next event. The loop decides nothing: which gang starts on which nodes
-is up to the machine, and what a gang is to `recognition.recognize`.
+In each iteration (a turn), all changes since the previous one become events in a fixed order. The effects of each event
+go to the executor before the next event. The loop decides nothing itself: the decision machine places gangs, and
+`recognition.recognize` groups pods into gangs.
 """
 
 import asyncio
@@ -46,26 +46,29 @@ from scheduler.service.loop import (
 from scheduler.workloads import observed_gangs
 
 AGING_S = 60.0
-"""The time alone has the queue served at most once in so long: a gang that overruns is expected to end in every moment."""
+"""The minimum interval between scheduling passes that time alone triggers.
+
+Without it the loop would spin, because a gang that overruns is expected to end at any moment.
+"""
 
 REST_S = 0.01
-"""Changes that come so close together are one turn."""
+"""The delay after a wake-up, so that changes which arrive together are handled in one iteration."""
 
 REST_GANG_S, REST_MAX_S = 0.003, 0.15
-"""In a burst the rest lasts this long for each gang that is under way, up to a limit.
+"""The batching delay during a burst for each gang that is starting, and the maximum total delay.
 
-These gangs wait for seconds anyway, and code that has just run for another gang takes less than half the processor time.
+Reconciling gangs back to back takes less than half the CPU time for each, and they wait for seconds anyway.
 """
 
 TURN_S = 0.25
-"""The extender waits so long at most for a turn: kube-scheduler's usual patience with it is 1 s."""
+"""How long an extender request waits at most for a loop iteration. kube-scheduler's usual extender timeout is 1 s."""
 
 
 PATIENCE_S = patience.INCOMPLETE_S
-"""A gang without all its pods says so after this: its size may be mistyped, or a pod of it refused."""
+"""How long a gang may lack pods before its status reports that. Its size may be mistyped, or a pod was denied."""
 
 RESPAWN_S = patience.RESPAWN_S
-"""Devices of an evicted gang are kept so long for the pods that its owner recreates."""
+"""How long an evicted gang's devices stay reserved for the pods that its owner recreates."""
 
 
 class IllegalState(AssertionError):
@@ -74,12 +77,12 @@ class IllegalState(AssertionError):
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What stays the same while this scheduler leads.
+    """The control loop's settings, which are fixed for one leadership term.
 
     Attributes
     ----------
     bind_s : float
-        Seconds in which kube-scheduler has to bind released pods.
+        The timeout for kube-scheduler to bind ungated pods.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -90,29 +93,29 @@ class Settings:
 
 @dataclass(slots=True, eq=False)
 class ControlLoop:
-    """The loop of one term.
+    """The control loop for one term, that is, one period as the leader or as a standby.
 
     Parameters
     ----------
     make : callable
-        Makes the machine from the first compiled fleet, or a journal around it.
+        Creates the decision machine, optionally wrapped in a journal, from the first compiled cluster.
     leads : bool
-        False for a replica that stands by: it counts everything as foreign, and plans nothing.
+        False for a standby replica, which counts all usage as foreign and plans nothing.
     counted : ForeignUsage, optional
-        Of the standby's loop that has had `known` until now; dropped when this loop has begun.
+        The usage counted by the standby loop that owned `known` until now. It is dropped once this loop has begun.
 
     Attributes
     ----------
     tracked : dict of key to TrackedGang
-        Gangs that exist or hold something.
+        Gangs that exist or still hold resources.
     expected : dict of key to Expected
-        When gangs that wait are expected to start, in the time of `clock`; made beside the loop.
+        The forecast start times of waiting gangs, by `clock`. They are computed outside the loop.
     past_use : tuple of PastUse
-        What tenants borrowed under earlier leaders; read by `begin`.
+        The tenants' borrowing under previous leaders, which `begin` restores.
     packed : PackedFleet or None
-        A recent fleet of a standby, for the decision log that it will begin.
+        A standby's recently serialized fleet, ready for the start of its decision log.
     documents : Documents
-        Applied before gangs are adopted, and in the turn after each change.
+        The configuration documents. They are applied before adoption, and in the iteration after each change.
     """
 
     known: world.World
@@ -152,34 +155,30 @@ class ControlLoop:
 
     @property
     def compiled(self) -> fleet.Compiled:
-        """Return the fleet as the machine knows it."""
+        """Return the cluster's nodes and devices in the decision machine's representation."""
         return self.core.compiled
 
     @property
     def journal(self) -> journals.Journal | decision_machine.Machine:
-        """Return the machine, or the journal around it."""
+        """Return the journal that logs the machine's decisions, or the bare machine if there is no decision log."""
         return self.core.journal
 
     @property
     def machine(self) -> decision_machine.Machine:
-        """Return the machine; only this loop feeds it."""
+        """Return the decision machine. Only this loop may send it events."""
         return self.core.machine
 
     def begin(self, runs: tuple[run_times.KnownRuns, ...] = ()) -> None:
-        """Make the machine and report the present state to it: closed devices, running gangs, foreign usage.
+        """Create the decision machine and load the current state: unavailable devices, running gangs and foreign usage.
 
-        Gangs that wait are looked at in the first turn: what was promised to others is asked for before.
-
-        Parameters
-        ----------
-        runs : tuple of KnownRuns
-            How long gangs ran under earlier leaders.
+        Waiting gangs are queued only in the first iteration, so that existing Kueue reservations are restored before
+        them. `runs` has the run times that previous leaders recorded.
         """
         for _ in self._beginning(runs):
             pass
 
     async def begin_in_steps(self, runs: tuple[run_times.KnownRuns, ...] = ()) -> None:
-        """Do as `begin`, and let other tasks run meanwhile: a kubelet ends a scheduler that answers no probe."""
+        """Run `begin` while yielding to other tasks, so that liveness probes are still answered."""
         try:
             for _ in self._beginning(runs):
                 await asyncio.sleep(0)
@@ -209,21 +208,24 @@ class ControlLoop:
         self.core.run(pending_followers.reserve_again(self.core, now), now)
 
     async def taken_in(self) -> None:
-        """Wait until all gangs that were there at the start have been reconciled."""
+        """Wait until all gangs that existed at startup have been reconciled."""
         await self._gangs.intake.done.wait()
 
     def untracked(self) -> list[observed_gangs.Identity]:
-        """Return the gangs that the start has postponed without deriving them."""
+        """Return the gangs whose first reconciliation after startup is postponed, and that are not tracked yet."""
         return [gang for gang in self._gangs.intake.postponed if gang.key not in self.tracked]
 
     def retire(self) -> None:
-        """Free most of the memory of a loop that has ended. Its parts refer to each other, and `heap` hides such garbage."""
+        """Free most of a stopped loop's memory.
+
+        It has reference cycles, which are not collected once `heap` has frozen them.
+        """
         self.machine.foreign = foreign_pods.ForeignPods()
         self.foreign.forget()
         self.packed = None
 
     async def run(self) -> None:
-        """Take turns until cancelled."""
+        """Run iterations of the loop until cancelled."""
         try:
             while True:
                 await self._sleep()
@@ -237,7 +239,7 @@ class ControlLoop:
             self.journal.close()
 
     def turn(self) -> None:
-        """Send the machine everything that changed."""
+        """Run one iteration: send all changes to the decision machine and, on the leader, reconcile the affected gangs."""
         now, began = self.clock(), time.perf_counter()
         self.turns += 1
         self.known.store.catch_up()
@@ -251,7 +253,7 @@ class ControlLoop:
         self._usage.update_conflicts(now)
         if self.leads:
             self.core.run(self._closed.step(now), now)
-            if self._gangs.intake.is_under_way:  # what Kueue asks for now comes after the gangs that have waited
+            if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
                 self.known.wake.set()
             else:
                 self._reservations.take(now)
@@ -265,7 +267,7 @@ class ControlLoop:
         self._tick(now)
         if self.leads:
             self._reservations.answer(now)
-            if self.turns == 1 and self.executor.unbegun:  # the first plans are written before others get advice
+            if self.turns == 1 and self.executor.unbegun:  # write the first plans before searching for offers
                 self.rooms.pause(self.clock())
             self._search_room(now)
             self._gangs.choose_again(now)
@@ -276,9 +278,9 @@ class ControlLoop:
         self._turned.set()
 
     async def catch_up(self) -> None:
-        """Wait until the machine knows of the pods that the mirror has put off.
+        """Process the pod events that the mirror has deferred, and wait up to `TURN_S` for the loop to apply them.
 
-        kube-scheduler may not ask again for minutes about a pod that the extender has refused for room which is free.
+        If the extender refused a pod on stale data, kube-scheduler might not retry for minutes.
         """
         if self.known.store.hurry():
             self._turned.clear()
@@ -287,12 +289,7 @@ class ControlLoop:
                 await asyncio.wait_for(self._turned.wait(), TURN_S)
 
     def check(self) -> None:
-        """Compare every tracked gang with its own rules and with the machine.
-
-        Raises
-        ------
-        IllegalState
-        """
+        """Raise `IllegalState` if a tracked gang violates its invariants or disagrees with the decision machine."""
         for gang in self.tracked.values():
             gang.check()
             if (gang.placement is not None) != (gang.key in self.machine.held):
@@ -300,43 +297,46 @@ class ControlLoop:
                 raise IllegalState(f"gang {gang.key} has {has}, and the machine says otherwise")
 
     def reserve(self, workload: observed_gangs.ObservedGang, reserver: str) -> None:
-        """Ask for devices for a gang whose pods do not exist yet; Kueue's admission check gets the answer."""
+        """Queue a request to reserve devices for a gang whose pods do not exist yet.
+
+        Kueue's admission check gets the result.
+        """
         self._asked.append((workload, reserver))
         self.known.wake.set()
 
     def runs_for(self, key: str, reserver: str) -> None:
-        """Have the check of a Workload follow a gang to which an earlier leader has given its devices."""
+        """Link a gang that a previous leader placed to its Kueue Workload, so that the admission check stays up to date."""
         if key in self.tracked:
             self.tracked[key].promised = reserver
 
     def cancel(self, reserver: str) -> None:
-        """Give a reservation back, unless its pods have come."""
+        """Queue the cancellation of a Kueue Workload's reservation. It has no effect once the pods exist."""
         self._asked.append((None, reserver))
         self.known.wake.set()
 
     def reconfigure(self, event: events.Event, now: float) -> None:
-        """Decide an event that changes the rules, and evaluate the waiting gangs again; only during a turn."""
+        """Apply a configuration event and re-evaluate the waiting gangs. Call this only within a loop iteration."""
         self.core.decide(event, now)
         if self._name_tenants():
-            self.known.gangs.mark_all()  # a pod's label, or the queue of a PodGroup, may be a tenant now, or no more
+            self.known.gangs.mark_all()  # the tenant that a label or a PodGroup's queue names may have changed
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
         self.rooms.forget()
         self.core.room_appeared = True
 
     def _name_tenants(self) -> bool:
-        """Let the mirror know which tenants there are, and who may name them; return whether that has changed."""
+        """Copy the tenants and their permitted namespaces to the cache, and return whether they changed."""
         known, before = self.known, (self.known.with_quota, self.known.tenant_namespaces)
         known.with_quota = frozenset(self.machine.ledger.quotas)
         known.tenant_namespaces = {tenant.name: tenant.namespaces for tenant in self.machine.config.tenants}
         return before != (known.with_quota, known.tenant_namespaces)
 
     def request_eviction(self, event: events.EvictionRequested) -> None:
-        """Pass an eviction to the machine in the next turn."""
+        """Queue an eviction request for the decision machine's next iteration."""
         self._evictions.append(event)
         self.known.wake.set()
 
     def declined(self) -> Iterator[tracked_gangs.TrackedGang]:
-        """Yield the gangs without pods for which Kueue was told to wait, as long as their Workloads exist."""
+        """Yield the untracked gangs whose Kueue admission check was declined and whose Workloads still exist."""
         present = {workload.uid for workload in self.known.store[kueue.WORKLOADS].values()}
         for key, (reserver, gang) in self.core.declined.items():
             if reserver in present and key not in self.tracked:
@@ -347,7 +347,7 @@ class ControlLoop:
         return diagnoses.why(self.machine, key)
 
     def _assemble(self) -> None:
-        """Make the machine for the fleet of this moment, and the steps of a turn around it."""
+        """Create the decision machine for the current cluster, and wire up the loop's components."""
         settings = self.settings
         compiled = self.known.compile(settings.policy, settings.target)
         self.known.fleet_changed = False
@@ -375,7 +375,7 @@ class ControlLoop:
             self.known.listeners += (self._reservations.changed, self._podless.take, self._note_holders)
 
     def _note_holders(self, change: mirror.Change) -> None:
-        """Note that a claim which a status may name has other users, or is being deleted, and keeps its devices."""
+        """Flag wait messages for a refresh if an allocated claim that they may name changes its users or is being deleted."""
         if change.kind != "claims" or change.before is None or change.after is None:
             return
         before, after = change.before, change.after
@@ -388,8 +388,8 @@ class ControlLoop:
         self.known.gangs.dirty.setdefault(identity.key, identity)
 
     async def _sleep(self) -> None:
-        """Wait for a change, or for the next thing that is due."""
-        # Marked in the last turn after it had looked at gangs, or postponed by it.
+        """Wait for a change in the cluster or for the next timer."""
+        # These gangs were requeued late in the last iteration, or postponed by it.
         if self.leads and (self.known.gangs.dirty or self._gangs.intake.is_under_way):
             self.known.wake.set()
         search = self.rooms.due(self.machine) if self.leads else math.inf
@@ -405,7 +405,7 @@ class ControlLoop:
         await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.known.gangs.progress.under_way, REST_MAX_S)))
 
     def _update_overdue(self, now: float) -> None:
-        """Have it told which pods should have ended by now: to those that wait, and of their own gangs."""
+        """Update which pods are stuck terminating, requeue their gangs, and refresh the messages of waiting gangs."""
         hanging = self.core.overdue.hanging
         changed = self.core.overdue.update(now)
         for gang in self.tracked.values() if hanging != self.core.overdue.hanging else ():
@@ -418,7 +418,7 @@ class ControlLoop:
             self.rooms.forget()
 
     def _tick(self, now: float) -> None:
-        """Send the machine the time if anything of it is due."""
+        """Send the decision machine a `Tick` or `QueueAged` event if the corresponding timer has expired."""
         if self.machine.next_tick() <= now:
             self.core.decide(events.Tick(), now)
         if self.leads and self._aged_at + AGING_S <= now and self._ages_at() <= now:
@@ -426,21 +426,21 @@ class ControlLoop:
             self.core.decide(events.QueueAged(), now)
 
     def _ages_at(self) -> float:
-        """Return when the queue is to be served because of the time alone: in a quiet cluster no event comes for hours."""
+        """Return when time alone requires the next scheduling pass. A quiet cluster may have no events for hours."""
         return max(self._aged_at + AGING_S, self.machine.ages_at(self._aged_at))
 
     def _search_room(self, now: float) -> None:
-        """Say in a waiting gang's status what it lacks by now, and what would let it start."""
+        """Refresh the status of waiting gangs with their current wait reason, and any preemption or move that would help."""
         before, compiled = self._told_of, self.core.compiled
         for key in [key for key in self.executor.kept_until if not self.core.keeps_for_kueue(key)]:
             del self.executor.kept_until[key]
             self._holders_changed = True
         self._holders_changed |= self.core.update_idle()
-        if compiled is not before or self._holders_changed:  # nodes and claims change words where no room changes
+        if compiled is not before or self._holders_changed:  # these affect messages even if capacity is unchanged
             self._told_of, self._holders_changed = compiled, False
             self.rooms.forget()
             self.core.registry.room_changed(now + patience.RENEW_S)
-        if before is not None and compiled.rejected != before.rejected:  # a refusal for good names the nodes left out
+        if before is not None and compiled.rejected != before.rejected:  # rejections name the unusable nodes
             self.core.registry.fleet_changed()
         for key, offer in self.rooms.turn(self.machine, now):
             gang, refusal = self.tracked.get(key), self.why(key)
@@ -452,14 +452,14 @@ class ControlLoop:
                 self.executor.renew_waiting(gang, refusal, self.core.beside(gang, refusal))
 
     def _show_again(self, now: float) -> None:
-        """Have the conditions of pods follow what else was said of their gangs in this turn."""
+        """Update the PodScheduled conditions for the gangs whose status message changed in this iteration."""
         retold, self.executor.retold = self.executor.retold, set()
         for gang in (self.tracked[key] for key in sorted(retold) if key in self.tracked):
             if not gang.workload.evicted:
                 self.core.run(node_shortages.update_conditions(self.core, gang, now), now)
 
     def _grow_again(self, now: float) -> None:
-        """Have gangs that run without all their pods ask again if room appeared."""
+        """If capacity was freed, make running gangs retry placing their remaining pods."""
         if self.core.room_appeared:
             self.core.room_appeared = False
             self.core.registry.room_appeared(now)

@@ -38,28 +38,28 @@ from scheduler.snapshot import snapshots
 from scheduler.workloads import plans
 
 GIVES_ROOM = events.Vacated | events.NodeUncordoned | events.TopologyChanged
-"""Events after which gangs that run without all their pods may get the rest."""
+"""Events that may free capacity for the unplaced pods of running gangs."""
 
 LEAVES_ROOM = effects.Evict | effects.Expire | effects.Refill
-"""Effects after which they may too."""
+"""Effects that may free capacity for the unplaced pods of running gangs."""
 
 TAKES_ROOM = events.Occupied | events.NodeCordoned
-"""Events after which they may lack more, or something else."""
+"""Events that reduce capacity, and so may change why the unplaced pods of running gangs wait."""
 
 
 class Decisions(context.Context):
-    """The context of the life cycle, with what only the loop may use: the journal and the executor.
+    """The life cycle's `Context`, extended with the journal and the executor, which only the control loop may use.
 
     Attributes
     ----------
     answers : dict of gang key to Answer
-        What Kueue gets as answer at the end of the turn, for gangs without capacity.
+        The refusals to send to Kueue's admission check at the end of the iteration.
     idle : dict of gang key to tuple of Grant
-        What gangs hold for pods that they lack, as of `update_idle`.
+        The grants that gangs hold for missing pods, as of the last `update_idle`.
     epoch_s : float
-        Seconds since 1970 when the loop's clock was 0.
+        The Unix time at which the loop's clock was 0.
     count_foreign_usage : callable
-        Carries out `CountForeignUsage`; set by the `UsageUpdates` of this term.
+        Carries out `CountForeignUsage`. `UsageUpdates` sets it.
     """
 
     def __init__(
@@ -94,15 +94,15 @@ class Decisions(context.Context):
             interpreter.perform(self, action, now)
 
     def lasts_s(self, key: str) -> float | None:
-        """Return the run time by which a gang is due, as its record has to say it."""
+        """Return the expected run time that determines a gang's queue deadline, for storing in its GangPlacement."""
         return self.machine.lasts_s.get(key, self.places.lasts_s(key))
 
     def turn_s(self, key: str, now: float, equal: gangs.Gang | None = None) -> float:
-        """Return what orders a gang among equally important ones: when it was queued, or infinite for a new one.
+        """Return the sort key among gangs of equal priority: the gang's queue time, or infinity for a new gang.
 
-        For one that has waited under an earlier leader and is not queued again yet, it is the time until it is due. That is
-        negative for those that are due, and they must have their nodes back before any other gang asks. An `equal`
-        gang speaks for one that has a record and is not tracked yet.
+        For a gang that waited under a previous leader and is not queued again yet, the key is the time until its
+        starvation deadline. It is negative past the deadline, so that such gangs regain their node reservations first.
+        `equal` is an equivalent gang that substitutes for one that is recorded but not tracked yet.
         """
         queued_s, gang, config = self.places.since_s(key), self.registry.gangs.get(key), self.machine.config
         workload = gang.workload if gang is not None and not self.machine.knows(key) else None
@@ -120,7 +120,7 @@ class Decisions(context.Context):
         return queued_s + config.patience_s - wall_s if config.patience_s else queued_s
 
     def decide(self, event: events.Event, now: float) -> None:
-        """Let the machine decide, and have its effects carried out."""
+        """Send an event to the decision machine and carry out the resulting effects."""
         reserved = self.machine.reservations.copy()
         began = time.perf_counter()
         follows = self.journal.handle(event, now)
@@ -141,7 +141,7 @@ class Decisions(context.Context):
             self.run(outcomes.apply_effects(self, follows, now), now)
 
     def _renumber(self) -> None:
-        """Take the placements as the machine has them now: nodes have other numbers in another fleet."""
+        """Reload all placements from the decision machine, because a topology change renumbers the nodes."""
         for gang in self.registry.gangs.values():
             holding = self.holding(gang)
             if holding is not None and gang.placement is not None:
@@ -149,7 +149,7 @@ class Decisions(context.Context):
         self.update_idle()
 
     def recount(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
-        """Have pods and their claims counted as what they now are."""
+        """Mark planned pods and their claims for re-evaluation in the next update of foreign usage."""
         entries = list(planned)
         for pod in plan_members.pods_of(self.known, namespace, entries):
             self.known.moved_pods.setdefault(pod.uid, pod)
@@ -157,13 +157,13 @@ class Decisions(context.Context):
             self.known.moved_claims.setdefault(claim.uid, claim)
 
     def say_why(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Say why a gang waits, if it does."""
+        """Diagnose and report why a gang waits, if it does."""
         refusal = diagnoses.why(self.machine, gang.key)
         if refusal is not None:
             self.executor.say_waiting(gang, refusal, self.beside(gang, refusal))
 
     def beside(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> str:
-        """Say what else keeps a gang waiting."""
+        """Return a message suffix with the causes, other than `refusal`, that keep the gang waiting."""
         return wording.suffix(cause_finders.find(self._circumstances(gang, refusal), cause_finders.WAITING))
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
@@ -187,7 +187,7 @@ class Decisions(context.Context):
         )
 
     def update_idle(self) -> bool:
-        """Take note of what gangs keep for pods that they lack; return whether that has changed."""
+        """Recompute the grants that gangs hold for missing pods, and return whether they changed."""
         before, lacking = self.idle, filter(None, map(self.registry.gangs.get, self.executor.lacking))
         self.idle = {gang.key: grants for gang in lacking if (grants := gang.idle(self.running(gang)))}
         self.executor.lacking = set(self.idle)
@@ -198,28 +198,28 @@ class Decisions(context.Context):
         return 0.0 if gang is None else cooldowns.ends_at(gang.workload)
 
     def keeps_for_kueue(self, key: str) -> bool:
-        """Return whether a gang has devices that Kueue's check keeps for its pods."""
+        """Return whether the gang holds a Kueue reservation and has no plan yet."""
         gang = self.registry.gangs.get(key)
         return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.machine.held
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
-        """Say why a gang can never start."""
+        """Report why a gang can never start, in its status and to Kueue's admission check."""
         left_out = "" if rejection.reason is reasons.Reason.QUOTA else gang_messages.unread(self.compiled)
         rejection = shared_claims.restated(rejection, [each.pod for each in gang.workload.members], self.known)
         advice = wording.suffix(cause_finders.find(self._circumstances(gang, rejection), cause_finders.REJECTED))
         self.executor.say_rejected(gang, rejection, left_out + advice)
         text = refusal_messages.text(rejection) + advice
-        self.answer(gang, reservation_answer.Wait(text))  # another fleet may hold it
+        self.answer(gang, reservation_answer.Wait(text))  # it may fit after the cluster changes
 
     def say_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
-        """Say why the machine has refused a gang for now."""
+        """Report why a gang must wait, in its status and to Kueue's admission check."""
         beside = self.beside(gang, rejection)
         if not gang.left:
             self.executor.say_waiting(gang, rejection, beside)
         self.answer(gang, reservation_answer.Wait(refusal_messages.text(rejection) + beside, soon=rejection.ends_soon))
 
     def answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
-        """Have Kueue learn that a gang has no devices."""
+        """Queue a refusal for the gang's Kueue admission check, or update the message of a check that has already passed."""
         if gang.reserver:
             self.answers[gang.key] = answer
         elif gang.promised and gang.key not in self.machine.held:

@@ -1,8 +1,9 @@
-"""Orders the gangs that waited under the last leader without deriving each of them.
+"""Orders the gangs that waited under the previous leader without deriving each of them from its pods.
 
-A start needs the order of the whole queue before it serves the head. The record of a gang has its place and its run time.
-All else that its deadline depends on, GPUs and whether it serves, is the same for gangs whose pods ask for the same. So
-one of those is derived at the start, and the others when the intake reaches them.
+A new leader needs the order of the whole queue before it schedules the head. A GangPlacement has the gang's queue
+position and expected run time. The other inputs of its deadline, the GPU count and whether it is a serving workload,
+are the same for gangs with identical pod requests. So one such gang is derived at startup, and the others when
+`intakes.Intake` reaches them.
 """
 
 from collections.abc import Hashable, Sequence
@@ -19,12 +20,12 @@ from scheduler.workloads import observed_gangs
 
 @dataclass(slots=True, eq=False)
 class EqualWaiters:
-    """The waiting gangs of one start.
+    """Deduplicates the derivation of identical waiting gangs when a leader starts.
 
     Attributes
     ----------
     underived : dict of gang key to Gang
-        Gangs that are not tracked yet, each with an equal one.
+        Maps each gang that is not tracked yet to an equivalent derived gang.
     """
 
     ctx: context.Context
@@ -32,7 +33,7 @@ class EqualWaiters:
     _examples: dict[Hashable, gangs.Gang] = field(default_factory=dict)
 
     def see(self, identity: observed_gangs.Identity) -> list[observed_gangs.ObservedGang]:
-        """Return the stages of a gang; none for one that only waits and equals an earlier one."""
+        """Derive and return a gang's stages, or return nothing for a waiting gang that is equivalent to an earlier one."""
         ctx = self.ctx
         members = ctx.members(identity.key)
         kind = self._kind(identity, members)
@@ -45,18 +46,18 @@ class EqualWaiters:
         return seen
 
     def _kind(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Hashable:
-        """Return what equal gangs have in common; None for one that may hold something, or lacks a record of its own."""
+        """Return a key that equivalent waiting gangs share, or None if the gang may hold devices or has no GangPlacement."""
         places, key = self.ctx.places, identity.key
         if not places.is_inherited(key) or (places.lasts_s(key) is None and self.ctx.machine.config.mode == "quick"):
             return None
         created = pods.newest_created(members)
-        if created and timestamps.seconds(created) > places.since_s(key):  # it may be other work of the same name
+        if created and timestamps.seconds(created) > places.since_s(key):  # maybe a new workload of the same name
             return None
         asked = tuple(map(self._asked, members))
         return None if None in asked else (identity.kind, asked)
 
     def _asked(self, pod: pods.Pod) -> Hashable:
-        """Return the devices that a pod asks for; None unless only Muster's gate holds it, and its claims are its own."""
+        """Return a key for the pod's device requests, or None unless it has only Muster's gate and its own unallocated claims."""
         if pod.gates != (names.GATE,) or pod.place or pod.gone or pod.deleting or pod.evicted or pod.group:
             return None
         specs = []

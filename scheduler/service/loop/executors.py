@@ -1,6 +1,6 @@
-"""Carries out what the machine decided: tasks write plans and delete pods, people and Kueue get their answers.
+"""Carries out decisions in background tasks: it writes plans, evicts pods, and reports to users and to Kueue.
 
-Nothing here decides. Each method returns at once; the control loop gets the results of writes from `take_done`.
+Nothing here decides. Each method returns at once, and the control loop collects the results of writes with `take_done`.
 """
 
 import asyncio
@@ -41,16 +41,16 @@ from scheduler.writer import (
 
 @dataclass(frozen=True, slots=True)
 class WriteResult:
-    """The result of a write.
+    """The result of writing a plan.
 
     Attributes
     ----------
     problem : str
-        "" for success.
+        The error message, or "" for success.
     stands : Plan or None
-        What still is written after a failure: the plan before, for a gang of which some pods ran already.
+        The plan that applies after a failure, such as the previous plan of a gang that already had running pods.
     unreleasable : bool
-        As in `plan_writer.StartFailed`.
+        See `plan_writer.StartFailed`.
     """
 
     key: str
@@ -62,38 +62,38 @@ class WriteResult:
 
 @dataclass(slots=True, eq=False)
 class Executor(gang_reports.GangReports):
-    """The tasks of one leader.
+    """Runs the leader's API writes as background tasks.
 
     Parameters
     ----------
     answer : callable
-        Gives Kueue's admission check the answer to a reservation, by UID of the Workload.
+        Sends the result of a reservation to Kueue's admission check, by UID of the Workload.
     came : callable
-        Notifies it that the pods of a Workload have come.
+        Notifies the admission check that a Workload's pods exist.
     reword : callable
-        Gives it another message for a Workload that stays Ready.
+        Changes the message of an admission check that stays Ready.
     deadline : callable
-        Asks it when it gives back the devices of a Workload, in seconds since 1970; None where it keeps none.
+        Returns the Unix time at which a Workload's reservation expires, or None if it has none.
 
     Attributes
     ----------
     members : dict of UID to gang
-        Pods and claims of all plans in force.
+        The pods and claims of all current plans.
     members_node : dict of pod UID to node
     unbegun : dict of Task to Plan or None
-        Tasks that have written nothing yet, since others may still have the devices, with the plan that stands meanwhile.
+        Write tasks that still wait for their devices, each with the plan that applies in the meantime.
     late : set of str
-        Gangs whose devices somebody else has for longer than others do.
+        Gangs that have waited unusually long for other pods to free their devices.
     late_since : dict of gang key to float
-        When the control loop first saw each of them late.
+        When the control loop first saw each gang in `late`.
     abandoned : set of str
-        UIDs of gated pods whose claims are being freed, since their gang has ended without them.
+        UIDs of gated pods whose claims are being deallocated because their former gang has ended.
     staying : set of str
-        Gangs whose eviction is being taken back.
+        Gangs whose eviction is being cancelled.
     overdue : callable
-        Says which of some pods should have ended, and what helps.
+        Describes which of the given pods are stuck terminating, and the remedy.
     kept_until : dict of gang key to float
-        When Kueue's check gives back the devices of gangs whose pods have not come, in seconds since 1970.
+        The Unix time at which each unused Kueue reservation expires.
     """
 
     evictor: evictors.Evictor
@@ -121,7 +121,7 @@ class Executor(gang_reports.GangReports):
         self.known.holders = self.members
 
     async def close(self) -> None:
-        """Stop all writing; the next leader finishes or undoes it."""
+        """Cancel all pending writes. The next leader completes or rolls back what is unfinished."""
         self._quiet.clear()
         self.refresh.close()
         for task in self._tasks:
@@ -131,7 +131,7 @@ class Executor(gang_reports.GangReports):
     # Plans.
 
     def remember(self, plan: plans.Plan, key: str) -> None:
-        """Count the pods and claims of a plan as the gang's."""
+        """Index the pods and claims of a plan as belonging to the gang `key`."""
         for pod in plan.pods:
             self.members[pod.uid] = key
             self.members_node[pod.uid] = pod.node
@@ -142,7 +142,7 @@ class Executor(gang_reports.GangReports):
                 self.known.receivers[claim.uid] = pod.uid
 
     def forget(self, plan: plans.Plan) -> None:
-        """Count them as foreign."""
+        """Remove a plan's pods and claims from the index, so that they count as foreign usage."""
         for pod in plan.pods:
             self.members.pop(pod.uid, None)
             self.members_node.pop(pod.uid, None)
@@ -153,7 +153,7 @@ class Executor(gang_reports.GangReports):
                 self.known.receivers.pop(claim.uid, None)
 
     def write(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
-        """Have a plan written once no other claim has its devices."""
+        """Start a task that writes the plan `new` once no other claim holds its devices."""
         self.arrived(gang)
         self.observer.writing(gang, new)
         task = asyncio.create_task(self._write(gang, new, before), name=f"write {gang.key}")
@@ -162,18 +162,18 @@ class Executor(gang_reports.GangReports):
         self._write_by(gang, task)
 
     def arrived(self, gang: tracked_gangs.TrackedGang) -> None:
-        """The pods of a reservation are there: from now on they are looked at as those of any gang."""
+        """End the gang's Kueue reservation, if it has one, and notify the admission check that its pods exist."""
         if reserver := gang.end_reservation():
             self.came(reserver)
 
     def go_on(self, gang: tracked_gangs.TrackedGang, stands: plans.Plan) -> None:
-        """Have the rest of a plan written, for the pods of it that still are there."""
+        """Start a task that resumes the partly written plan `stands` for the pods that still exist."""
         alive = {member.pod.uid for member in gang.workload.members if not member.pod.gone}
         pending = [pod for pod in stands.pods if pod.uid in alive]
         self._write_by(gang, asyncio.create_task(self._go_on(gang.key, stands, pending), name=f"go on with {gang.key}"))
 
     def stop_waiting(self, gang: tracked_gangs.TrackedGang) -> plans.Plan | None:
-        """Stop waiting for the devices of a plan of which nothing is written; return the plan that stands."""
+        """Cancel a write that still waits for its devices, and return the gang's previous plan."""
         assert gang.task is not None
         gang.task.cancel()
         self.late.discard(gang.key)
@@ -185,7 +185,7 @@ class Executor(gang_reports.GangReports):
         return done
 
     def released(self, gang: tracked_gangs.TrackedGang) -> None:
-        """All pods of the gang were released; a gang that only became smaller gets no Event."""
+        """Report that all pods of the gang were ungated. No Event is recorded if the gang has only shrunk."""
         gang.set_message("")
         self.observer.written(gang)
         if gang.promised:
@@ -201,14 +201,14 @@ class Executor(gang_reports.GangReports):
             self._advise(gang)
 
     def adopted(self, gang: tracked_gangs.TrackedGang) -> None:
-        """The gang had its devices already, and a record if an earlier leader has made one."""
+        """Update the status of an adopted gang, in the GangPlacement of the previous leader if there is one."""
         gang.gets_record()
         self.say_bound(gang)
 
     def abandon(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Take back the plan of a gang that ends before any pod is released, where pods live on in another gang.
+        """Deallocate the claims of a gang that ends while all its remaining pods are still gated.
 
-        That gang may be incomplete, and no plan of it would know of these devices.
+        The pods now belong to another gang, which may be incomplete and would have no plan that covers these devices.
         """
         plan = gang.plan
         if plan is None or gang.task in self.unbegun:
@@ -230,7 +230,7 @@ class Executor(gang_reports.GangReports):
 
         async def take_back() -> None:
             try:
-                await asyncio.sleep(patience.LOOK_S)  # requests of the write that is cancelled may be on their way
+                await asyncio.sleep(patience.LOOK_S)  # requests of the cancelled write may still be in flight
                 await gang_reports.insist(f"abandon {gang.key}", free, all_gated)
             finally:
                 self.abandoned.difference_update(pod.uid for pod in living)
@@ -242,11 +242,14 @@ class Executor(gang_reports.GangReports):
         self._later(f"abandon {gang.key}", take_back())
 
     def free_unreserved(self, plan: plans.Plan) -> None:
-        """Free the claims of released pods that are reserved for none: kube-scheduler can't bind these without a write."""
+        """Deallocate the plan's claims that are reserved for no pod.
+
+        That is safe, because kube-scheduler can't bind their pods without first updating the claims.
+        """
         self._later(f"free {plan.identity.key}", self.writer.claims.take_back(plan.identity.namespace, plan.pods))
 
     def finished(self, gang: tracked_gangs.TrackedGang) -> None:
-        """The gang is gone."""
+        """Cancel an ended gang's pending write, and delete its GangPlacement."""
         self.staying.discard(gang.key)
         if gang.task is not None and not gang.task.done():
             gang.task.cancel()
@@ -254,7 +257,7 @@ class Executor(gang_reports.GangReports):
             self._later(f"finish {gang.key}", self.writer.records.finish(gang.workload))
 
     def reserved(self, gang: tracked_gangs.TrackedGang, more: int = 0) -> None:
-        """The gang has its devices before its pods exist, or there is room for so many more pods of it."""
+        """Pass Kueue's admission check, because devices are reserved for the gang or it has capacity for `more` pods."""
         placement = gang.placement
         text = gang_messages.grows(gang, more, None) if more else gang_messages.promised(gang)
         decision = placement.gang.decision_id if placement else ""
@@ -272,7 +275,7 @@ class Executor(gang_reports.GangReports):
             self.kept_until[gang.key] = math.ceil(deadline)
 
     def say_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """The plan could not be written."""
+        """Report that the gang's plan could not be written, and was rolled back or left pods gated."""
         self.observer.failed(gang, problem)
         if gang.state is tracked_gangs.State.WRITING:
             self.say_not_released(gang, problem)
@@ -282,9 +285,9 @@ class Executor(gang_reports.GangReports):
     # Pods.
 
     def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
-        """Take our gate off a pod that has nothing of ours; its gang is looked at again a while after that fails.
+        """Ungate a pod that needs no plan, and reconcile its gang again after a delay if that fails.
 
-        A policy of somebody else may refuse every update of the pod. No status tells of such a pod, so it gets an Event.
+        An admission policy may deny all updates of the pod. No status covers such a pod, so it gets an Event.
         """
 
         async def release() -> None:
@@ -306,7 +309,7 @@ class Executor(gang_reports.GangReports):
             self._later(f"release {pod.key}", release())
 
     def unplan(self, pod: pods.Pod) -> None:
-        """Take its former place off a pod whose claim was freed: what it asks of nodes counts again."""
+        """Remove the old placement from a pod whose claim was deallocated, so that its own node constraints apply again."""
 
         def holds() -> bool:
             return self.known.pod((pod.namespace, pod.name)) is pod
@@ -314,7 +317,7 @@ class Executor(gang_reports.GangReports):
         self._until_written(f"unplan {pod.key}", lambda: self.writer.pods.unplan(pod), holds)
 
     def update_terms(self, pod: pods.Pod, terms: str) -> None:
-        """Have a released pod keep what its PodGroup says now; after a refusal only the next look tries again."""
+        """Annotate an ungated pod with its PodGroup's current settings. A denied write waits for the next reconciliation."""
 
         async def write() -> None:
             written = ""
@@ -333,49 +336,49 @@ class Executor(gang_reports.GangReports):
         self._terms[pod.uid] = terms
 
     def say_without_level(self, group: group_objects.PodGroup, pod: pods.Pod) -> None:
-        """The pods of a PodGroup are no gang that Muster tracks, so the group and one pod get the Event."""
+        """Record an Event, on an untracked PodGroup and one of its pods, that its topology requirement is ignored."""
         text = event_messages.without_level(group, pod)
         own = group.reference
         for subject in (kubernetes_events.Subject.owner(group.namespace, own), kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.ANNOTATION_NOT_READ, text)
 
     def say_not_planned(self, pod: pods.Pod, text: str) -> None:
-        """Muster tracks no gang for these pods, so one of them and its controller get the Event."""
+        """Record an Event, on a pod and its controller, that Muster does not schedule these pods as a gang."""
         owners = [kubernetes_events.Subject.owner(pod.namespace, pod.owner)] if pod.owner.uid else []
         for subject in (*owners, kubernetes_events.Subject.pod(pod)):
             self.recorder.record(subject, kubernetes_events.Reason.GANG_NOT_PLANNED, text)
 
     def say_unranked(self, pod: pods.Pod, identity: observed_gangs.Identity, problem: str = "") -> None:
-        """The pod is in no plan, whatever room there is. Its gang is not affected, so only the pod gets an Event.
+        """Record an Event on a pod that has no rank in its gang and so is never planned. The gang is unaffected.
 
-        `problem` says why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
+        `problem` explains why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
         """
         text, is_fault = operators.of(identity).unranked(identity, pod, problem)
         reason = kubernetes_events.Reason.GANG_INVALID if is_fault else kubernetes_events.Reason.GANG_INCOMPLETE
         self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
 
     def mark_unschedulable(self, waiting: Sequence[pods.Pod], why: str = "", alone: bool = False) -> None:
-        """Have gated pods look like those that kube-scheduler has no node for."""
+        """Set the PodScheduled reason of gated pods to Unschedulable, so that autoscalers react to them."""
         for pod in waiting:
             self._show(pod, "Unschedulable", scheduler_signs.no_nodes(why, alone))
 
     def mark_gated(self, waiting: Sequence[pods.Pod]) -> None:
-        """Have pods look as the API server made them."""
+        """Reset the PodScheduled condition of pods to the API server's original SchedulingGated."""
         for pod in waiting:
             self._show(pod, "SchedulingGated", event_messages.GATED)
 
     def keep_gated(self, pod: pods.Pod, why: str) -> None:
-        """Say why a pod keeps its gate that is of no gang with a status."""
+        """Report in a condition and an Event why a pod stays gated, for pods that no gang status covers."""
         self._show(pod, "SchedulingGated", why)
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_WAITING, why)
 
     def ask_again(self, pod: pods.Pod) -> None:
-        """Mark the refusal of a released pod as old, so that it shows when kube-scheduler repeats it."""
+        """Append a marker to an ungated pod's Unschedulable message, to detect when kube-scheduler refuses it again."""
         text = pod.unbound + scheduler_signs.ASKED_AGAIN
         self._later(f"ask about {pod.key}", self.writer.pods.reword_refusal(pod, text))
 
     def _show(self, pod: pods.Pod, reason: str, text: str) -> None:
-        """Say in a gated pod's status why it has no node, as long as it says something else."""
+        """Write a gated pod's PodScheduled condition, retrying while its gates and its condition are unchanged."""
 
         def holds() -> bool:
             now = self.known.pod((pod.namespace, pod.name))
@@ -391,9 +394,9 @@ class Executor(gang_reports.GangReports):
         spared: str = "",
         may_stay: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Have the pods of a gang deleted, drivers and launchers without devices too.
+        """Start evicting all pods of a gang, including drivers and launchers without devices.
 
-        Where none of them can be, they stay as soon as `may_stay`.
+        While no pod could be deleted, the eviction is cancelled as soon as `may_stay` returns True.
         """
 
         def is_spared() -> bool:
@@ -408,15 +411,15 @@ class Executor(gang_reports.GangReports):
         self._later(f"evict {gang.key}", self.evictor.evict(members, reason.value, politely=moved, is_spared=is_spared))
 
     def evict_on_time(self, gang: tracked_gangs.TrackedGang, effect: effects.Evict, stopped: bool) -> None:
-        """Have the pods of a gang deleted for a time limit or a reservation; `stopped` if it does not start again."""
+        """Start evicting a gang for a time limit or a calendar reservation. `stopped` means that it will not restart."""
         self._record(gang, kubernetes_events.Reason.GANG_EVICTED, event_messages.evicted_on_time(gang, effect, stopped))
         members = plan_members.evicted_with(self.known, gang.workload)
         self._later(f"evict {gang.key}", self.evictor.evict(members, effect.reason.value))
 
     def go_on_evicting(self, workload: observed_gangs.ObservedGang) -> None:
-        """Have what is left of an evicted gang deleted; a pod that was recreated, and has our gate yet, stays.
+        """Resume a gang's interrupted eviction, sparing replacement pods that are still gated.
 
-        A move waits for disruption budgets as long as no pod has left.
+        A move for defragmentation respects disruption budgets as long as no pod has been evicted.
         """
         alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
         beside = plan_members.unplanned(self.known, workload)
@@ -430,7 +433,7 @@ class Executor(gang_reports.GangReports):
             self._later(f"evict the rest of {workload.identity.key}", rest)
 
     def replace(self, gang: tracked_gangs.TrackedGang, lost: Sequence[pods.Pod]) -> None:
-        """Have some pods of a gang deleted whose nodes are gone, or can start nothing new; the others run on."""
+        """Evict only the `lost` pods of a gang, whose nodes were removed or can't start new pods."""
         left = all(self.known.live.node(pod.place) is None for pod in lost)
         text = event_messages.replaced(gang, lost, left)
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
@@ -438,20 +441,20 @@ class Executor(gang_reports.GangReports):
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.ALONE))
 
     def replace_driverless(self, gang: tracked_gangs.TrackedGang, stuck: list[pods.Pod]) -> None:
-        """Have bound pods of a gang deleted whose driver has gone before they started; the others run on."""
+        """Evict only the `stuck` pods of a gang, which are bound but lost their DRA driver before they started."""
         text = event_messages.driverless(gang, stuck)
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, text)
         reason = effects.Eviction.DEVICE_FAILED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(stuck, reason, evictors.DRIVERLESS))
 
     def replace_deviceless(self, gang: tracked_gangs.TrackedGang, lost: list[pods.Pod], problem: str) -> None:
-        """Have bound pods of a gang deleted whose claims have no devices; the others run on."""
+        """Evict only the `lost` pods of a gang, which are bound but whose claims are not allocated."""
         self._record(gang, kubernetes_events.Reason.PODS_REPLACED, f"{problem}; {gang_messages.given_up(gang, lost)}")
         reason = effects.Eviction.CLAIM_REPLACED.value
         self._later(f"replace pods of {gang.key}", self.evictor.evict(lost, reason, evictors.DEVICELESS))
 
     def replace_missed(self, missed: Sequence[pods.Pod]) -> None:
-        """Have pods deleted that missed the webhook; their controllers get the Event."""
+        """Evict pods that missed the admission webhook, and record an Event on their controllers."""
         for owner in dict.fromkeys(pod.owner for pod in missed):
             own = [pod for pod in missed if pod.owner == owner]
             subject = kubernetes_events.Subject.owner(own[0].namespace, owner)
@@ -460,13 +463,13 @@ class Executor(gang_reports.GangReports):
             self._later(f"replace pods of {owner.kind} {owner.name}", eviction)
 
     def shrink(self, gang: tracked_gangs.TrackedGang, spare: Sequence[pods.Pod], reason: effects.Eviction) -> None:
-        """Have pods deleted that a gang gives up for another one; the others run on."""
+        """Preempt the `spare` pods of a gang, while its other pods keep running."""
         text = event_messages.shrunk(gang, spare, reason)
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
 
     def evict_subgroup(self, gang: tracked_gangs.TrackedGang, subgroup: str, rest: Sequence[pods.Pod]) -> None:
-        """Have the pods deleted that are left of a subgroup; the others run on."""
+        """Evict the remaining pods of a subgroup that is below its minimum, while the rest of the gang keeps running."""
         text = event_messages.stale_subgroup(subgroup, rest)
         self._record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self._later(f"evict {subgroup} of {gang.key}", self.evictor.evict(rest, task_minimums.STALE, evictors.REST))
@@ -474,7 +477,7 @@ class Executor(gang_reports.GangReports):
     def give_up(
         self, gang: tracked_gangs.TrackedGang, members: list[pods.Pod], problem: str, alone: bool = False
     ) -> None:
-        """Have pods deleted that kube-scheduler does not bind; `alone` if the others of their gang run on."""
+        """Report and evict pods that kube-scheduler does not bind. `alone` means that the rest of the gang keeps running."""
         text = f"{problem}; {gang_messages.given_up(gang, members)}"
         why = evictors.UNBOUND if alone else evictors.WHOLE
         self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
@@ -482,9 +485,10 @@ class Executor(gang_reports.GangReports):
         self._keep(asyncio.create_task(self.evictor.evict(members, reason, why), name=f"give up {gang.key}"))
 
     def _advise(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Name the fields that the gang's Jobs lack to survive an eviction, and its claims to get a share of a GPU.
+        """Record Events about likely misconfigurations of a gang that has just been planned.
 
-        Neither can be added later. A ResourceQuota that was meant to count the gang's devices, and does not, is warned too.
+        They name the immutable fields that its Jobs need to survive an eviction and that its claims need to get a GPU
+        share, and ResourceQuotas that fail to count its devices.
         """
         for text in share_advice.whole_gpus(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
@@ -524,20 +528,19 @@ class Executor(gang_reports.GangReports):
         self.known.wake.set()
 
     async def _free(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
-        """Wait until no other pod has the devices of a plan, and say after a while which pods have them."""
+        """Wait until no other pod holds the plan's devices, and report the blocking pods if that takes long."""
         ran = {pod.uid for pod in before.pods} if before else set()
         grows, said = any(pod.uid in ran for pod in new.pods), ""
         try:
             soon_s = patience.LOOK_S if devices_free.is_held_long(self.known, new) else patience.SAY_S
-            if (
-                gang.status.message and gang.status.recorded and soon_s > patience.LOOK_S
-            ):  # its status names what it lacks no more
+            # Replace the outdated wait reason in the gang's status early.
+            if gang.status.message and gang.status.recorded and soon_s > patience.LOOK_S:
                 soon_s -= patience.LOOK_S
                 try:
                     return await devices_free.wait(self.known, new, patience.LOOK_S)
                 except TimeoutError as early:
                     await self.say_occupied(gang, str(early), grows, quiet=True)
-                    gang.set_message("")  # the same words get their Event if the wait lasts
+                    gang.set_message("")  # so that the same message gets an Event if the wait continues
             await devices_free.wait(self.known, new, soon_s)
         except TimeoutError as problem:
             await self.say_occupied(gang, str(problem), grows)
@@ -550,7 +553,8 @@ class Executor(gang_reports.GangReports):
                     self.retold.add(gang.key)
                     self.known.wake.set()
 
-            if occupied_devices.holders(self.known, new):  # other devices do not help against the rules of victims
+            # other devices don't help if the victims' constraints block it
+            if occupied_devices.holders(self.known, new):
                 self.late.add(gang.key)
             self.retold.add(gang.key)
             self.known.wake.set()

@@ -18,16 +18,16 @@ from scheduler.writer import kubernetes_events
 
 @dataclass(slots=True, eq=False)
 class GangSync:
-    """The part of a turn that concerns gangs.
+    """Reconciles the changed gangs in each iteration of the control loop.
 
     Attributes
     ----------
     _unranked : dict of gang key to dict of UID to float
-        When to report that a pod has no rank; infinite once it is reported.
+        When to report that a pod has no rank, or infinity once it is reported.
     _without_level : set of gang key
-        Groups without devices for which it was reported that their level does not hold.
+        PodGroups without devices whose ignored topology requirement was already reported.
     _not_planned : set of gang key
-        Gangs for which it was reported that Muster plans none of their devices.
+        Gangs for which it was already reported that Muster manages none of their devices.
     """
 
     core: decisions.Decisions
@@ -46,7 +46,7 @@ class GangSync:
         self._waiters = equal_waiters.EqualWaiters(self.core)
 
     def adopt_running(self, now: float) -> None:
-        """Take over the gangs that have devices, before other gangs get any."""
+        """Adopt at startup the gangs that already have devices, before any other gang is placed."""
         core = self.core
         for identity in list(core.known.gangs.dirty.values()):
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
@@ -57,7 +57,7 @@ class GangSync:
                     core.run(running_gangs.sync_unevictable(core, gang, now), now)
 
     def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
-        """Take note of what became of writes."""
+        """Apply the success or failure of finished writes to their gangs, ignoring results for superseded plans."""
         core = self.core
         for result in results:
             gang = core.registry.gangs.get(result.key)
@@ -79,16 +79,17 @@ class GangSync:
         changed, core.known.gangs.dirty = core.known.gangs.dirty, {}
         self._follow_starts(changed, now)
         held, equals = core.machine.held, self._waiters.underived
-        # Running gangs come first: what is free may be what one of them has lacked since before this leader. The others come
-        # in the order of the queue, which the first list of a new leader does not have: each may start before the next is seen.
+        # Running gangs come first, because they may have waited for the free capacity since before this leader. The
+        # others are sorted in queue order, which a new leader's initial list lacks, because each may start before the
+        # next is reconciled.
         times = {key: core.turn_s(key, now, equals.get(key)) for key in changed}
         turn = {key: (key not in held, *_turn(core.members(key), times[key], core.objects)) for key in changed}
-        # One that only wants pods above its minimum stands before its equals: a higher-priority gang would preempt it for them.
+        # A gang that only grows beyond its minimum goes first within its priority, but after higher-priority gangs,
+        # which would preempt the new pods.
         for key in [key for key in changed if key in held and self._only_grows(key)]:
             turn[key] = True, True, turn[key][2], 0.0
-            core.run(
-                running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now
-            )  # before its preemptors
+            # Update its eviction cost before possible preemptors are reconciled.
+            core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
         placed = {key: (identity, intakes.Position(*turn[key])) for key, identity in changed.items()}
         for identity in self.intake.next_gangs(placed, core.machine.queue.waiting):
             core.budgets.update(now)  # the gang before may have preempted others
@@ -98,13 +99,13 @@ class GangSync:
         for name, gang in self._inherited.heirs():
             core.run(self._inherited.pass_on(name, gang), now)
             self._reconcile(identities.base(gang.workload.identity), now)
-            core.registry.look_again(gang)  # for what protects it, as after any adoption
+            core.registry.look_again(gang)  # to restore its protection from preemption, as after any adoption
         report_excesses(core, self._inherited)
 
     def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:
-        """Reconcile at once a gang that Kueue asks about, and those that run, if something happened to them.
+        """Before handling a Kueue request, reconcile any pending changes of its gang and of all running gangs.
 
-        Its old pods may be gone, and Kueue may have evicted others for it.
+        The gang's old pods may be gone, and Kueue may have evicted other gangs for it.
         """
         dirty, own = self.core.known.gangs.dirty, identities.base(workload.identity).key
         self.core.run(self._inherited.count(), now)
@@ -112,15 +113,15 @@ class GangSync:
             self._reconcile(dirty.pop(key), now)
 
     def choose_again(self, now: float) -> None:
-        """Have gangs placed anew whose devices other pods still have."""
+        """Try other devices for the gangs whose planned devices are still held by other pods."""
         self.core.run(self._late.step(self.core, now), now)
 
     def track(self, workload: observed_gangs.ObservedGang) -> TrackedGang:
-        """Return a gang as it is tracked, from now on if it was not."""
+        """Return the tracked gang for a workload, and start tracking it if it is new."""
         return self.core.run(transitions.track(self.core, workload), self.core.machine.now)
 
     def end(self, gang: TrackedGang, now: float, keep_record: bool = False) -> None:
-        """Forget a gang, and its record unless that is to stay."""
+        """Stop tracking a gang, free its capacity, and delete its GangPlacement unless `keep_record` is set."""
         self.core.run(gang_ends.end(self.core, gang, now, keep_record), now)
 
     def _reconcile(self, identity: observed_gangs.Identity, now: float) -> None:
@@ -142,7 +143,7 @@ class GangSync:
         core.run(gated_members.ungate(core, identity, now), now)
 
     def _only_grows(self, key: str) -> bool:
-        """Return whether a gang has its minimum, all of its planned pods run on, and further ones wait."""
+        """Return whether a gang runs with at least its minimum, has lost no planned pod, and has more pods waiting."""
         gang = self.core.registry.gangs.get(key)
         asked = gang.workload.gang if gang is not None else None
         if gang is None or gang.plan is None or asked is None or not asked.minimum <= len(gang.plan.pods) < asked.size:
@@ -152,7 +153,10 @@ class GangSync:
         }
 
     def _follow_starts(self, changed: Container[str], now: float) -> None:
-        """Take note of pods that have started or become ready. To read their gangs anew would be most of a turn's work."""
+        """Update in place the pods that have started or become ready.
+
+        Deriving their gangs again would dominate the iteration.
+        """
         starting, self.core.known.gangs.starting = self.core.known.gangs.starting, {}
         for key, started in starting.items():
             for gang in self.core.registry.stages(key) if key not in changed else ():
@@ -165,7 +169,7 @@ class GangSync:
                 self.core.budgets.follow_progress(gang, now)
 
     def _report_without_level(self, identity: observed_gangs.Identity) -> None:
-        """Report once that kube-scheduler places a group without regard to its level."""
+        """Report once that kube-scheduler places a PodGroup and ignores its required topology level."""
         affected = self.core.view.without_level(identity)
         if affected is None:
             self._without_level.discard(identity.key)
@@ -174,7 +178,7 @@ class GangSync:
             self.core.executor.say_without_level(*affected)
 
     def _report_not_planned(self, identity: observed_gangs.Identity) -> None:
-        """Report once that kube-scheduler starts a gang pod by pod, since its devices are none that Muster plans."""
+        """Report once that kube-scheduler starts a gang pod by pod, because Muster manages none of its devices."""
         known = self.core.known
         found = unplanned_devices.find(known, known.gangs.members(identity.key))
         if found is None:
@@ -186,7 +190,7 @@ class GangSync:
     def _report_unranked(
         self, identity: observed_gangs.Identity, seen: list[observed_gangs.ObservedGang], now: float
     ) -> None:
-        """Report after a while which pods have no rank: an owner that scales deletes them, or gives them one, in moments."""
+        """Report pods that have no rank in their gang, after a delay in which a scaling owner can delete or rank them."""
         core, before = self.core, self._unranked.pop(identity.key, {})
         for pod in core.view.unranked(identity, seen):
             report_at = before.get(pod.uid, now + patience.SAY_S)
@@ -209,9 +213,9 @@ def report_excesses(core: decisions.Decisions, inherited: inherited_claims.Claim
 
 
 def _turn(members: list[pods.Pod], queued_s: float, objects: outlines.Objects) -> tuple[bool, int, float]:
-    """Return what orders gangs before they are read: those that run first, then by priority, then the older.
+    """Return a gang's sort key from its pods alone: running gangs first, then higher priority, then older.
 
-    A gang that runs may be still to adopt, as when it inherits a shared claim.
+    A running gang may still need adoption, for example when it inherits a shared claim.
     """
     runs = any(pod.node and pod.has_devices and not (pod.gone or pod.deleting) for pod in members)
     if queued_s == math.inf and (created := pods.newest_created(members)):

@@ -1,7 +1,7 @@
-"""Takes in the gangs that wait when a leader begins, a part of the queue in each turn.
+"""Queues the gangs that are waiting when a leader starts, one batch in each iteration.
 
-To queue and explain thousands of gangs takes many seconds, in which nothing could be written. The gangs that the machine
-knows are always the first of the queue, so a part that is taken in early overtakes nobody.
+Queueing and diagnosing thousands of gangs at once would block all writes for many seconds. The batches follow the queue
+order, so no gang overtakes another by being loaded early.
 """
 
 import asyncio
@@ -12,11 +12,11 @@ from typing import NamedTuple
 from scheduler.workloads import observed_gangs
 
 AT_ONCE = 50
-"""Waiting gangs that one turn takes in; each round trip of a plan may wait for such a turn."""
+"""The number of waiting gangs in a batch. Each API round trip of a plan may have to wait for one batch."""
 
 
 class Position(NamedTuple):
-    """What orders gangs before they are read: the smaller comes first."""
+    """The key that orders gangs for reconciliation, smallest first."""
 
     holds_nothing: bool
     waits: bool
@@ -29,14 +29,14 @@ Placed = tuple[observed_gangs.Identity, Position]
 
 @dataclass(slots=True, eq=False)
 class Intake:
-    """The gangs of a start that are still to be reconciled.
+    """The backlog of waiting gangs that a new leader has not reconciled yet.
 
     Attributes
     ----------
     done : Event
-        Set by the turn that takes in the last of them.
+        Set by the iteration that takes the last batch.
     _turns_left : int or None
-        Fixed in the first turn, so that gangs which keep coming can't prolong the intake.
+        Fixed in the first iteration, so that newly arriving gangs can't prolong the intake.
     """
 
     done: asyncio.Event = field(default_factory=asyncio.Event)
@@ -45,19 +45,19 @@ class Intake:
 
     @property
     def is_under_way(self) -> bool:
-        """Return whether gangs are postponed."""
+        """Return whether some gangs of the startup backlog are still postponed."""
         return bool(self._postponed)
 
     @property
     def postponed(self) -> list[observed_gangs.Identity]:
-        """Return the gangs that later turns take in."""
+        """Return the gangs that are postponed to later iterations."""
         return [gang for gang, _ in self._postponed.values()]
 
     def next_gangs(self, changed: Mapping[str, Placed], queued: Container[str]) -> list[observed_gangs.Identity]:
-        """Return the gangs that this turn reconciles, in order; those that are `queued` or run are never postponed."""
+        """Return the gangs to reconcile in this iteration, in order. Running and already `queued` gangs are never postponed."""
         every, self._postponed = self._postponed, {}
         for key, placed in changed.items():
-            # `turn_s` may count from the present, so only those of one turn compare exactly.
+            # `turn_s` may be relative to the current time, so only values from the same iteration compare exactly.
             if key not in every or every[key][1][:-1] != placed[1][:-1]:
                 every[key] = placed
         ordered = sorted(every.values(), key=lambda placed: placed[1])

@@ -40,7 +40,7 @@ CHANNELS: dict[Topic, Callable[[Executor, TrackedGang, str], None]] = {
     Topic.FOLLOWERS_RESERVED: Executor.say_followed,
     Topic.TERMINATING: Executor.say_ending,
 }
-"""Which status and which Event a topic gets. Any other is the warning that the gang is incomplete."""
+"""The method that writes the status and Event for each topic. The default is a warning that the gang is incomplete."""
 
 
 def perform(core: Decisions, action: actions.Action, now: float) -> None:
@@ -131,7 +131,7 @@ def _do(core: Decisions, task: Task, gang: TrackedGang, now: float) -> None:
 
 
 def _report(core: Decisions, report: Report) -> None:
-    """Write the status and the Events of a gang, and answer Kueue where it has asked."""
+    """Write a report to the gang's status and Events, and to its Kueue admission check if it has one."""
     executor, gang, text = core.executor, report.gang, report_messages.describe(core, report)
     match report.topic:
         case Topic.BOUND:

@@ -1,4 +1,4 @@
-"""Says why a PodGroup may get no pods: some operators wait for a status that only its own scheduler writes."""
+"""Warns about PodGroups that get no pods, because some operators wait for a status that only another scheduler writes."""
 
 import math
 from dataclasses import dataclass, field
@@ -16,12 +16,12 @@ Key = tuple[str, mirror.Key]
 
 @dataclass(slots=True, eq=False)
 class PodlessGroups:
-    """Watches the PodGroups that no scheduler has judged, until a pod names them.
+    """Watches PodGroups whose status no scheduler has written, until a pod refers to them.
 
     Attributes
     ----------
     next_due : float
-        When the next one is looked at; infinite for never.
+        The time of the next check, or infinity.
     """
 
     known: world.World
@@ -39,7 +39,7 @@ class PodlessGroups:
             )
 
     def take(self, change: mirror.Change) -> None:
-        """Take note of a PodGroup that is new, or has the name of an earlier one; and of one that has had a pod."""
+        """Start watching a new or recreated PodGroup, and stop watching one when a pod of it is deleted."""
         if change.kind == "pods" and change.after is None and change.before is not None:
             key = change.key[0], group_labels.named(change.before.labels, change.before.annotations)
             for store in KINDS:
@@ -51,7 +51,7 @@ class PodlessGroups:
                 self._new.add((change.kind, change.key))
 
     def update(self, now: float) -> None:
-        """Record an Event for each that is due, and again before the API server forgets it."""
+        """Record an Event for each PodGroup that has no pods after `patience_s`, and repeat it before the Event expires."""
         if not self._new and now < self.next_due:
             return
         self._due |= dict.fromkeys(self._new, now + self.patience_s)
@@ -60,13 +60,13 @@ class PodlessGroups:
             del self._due[store, key]
             item = self.known.store[store].get(key)
             if item is not None and not item["judged"] and not self.known.gangs.naming(*key):
-                if self.known.managed(key[0]):  # elsewhere the group is its own scheduler's business
+                if self.known.managed(key[0]):  # in other namespaces the group's own scheduler is responsible
                     self._say(KINDS[store](*key, item))
                 self._due[store, key] = now + kubernetes_events.WINDOW_S
         self.next_due = min(self._due.values(), default=math.inf)
 
     def _say(self, group: group_objects.PodGroup) -> None:
-        """Tell the PodGroup and its owner: users look at the job that they have made."""
+        """Record the warning on the PodGroup and on its controller, which is the object that users look at."""
         assert group.item is not None
         own = group.reference
         subjects = [kubernetes_events.Subject.owner(group.namespace, own)]

@@ -14,29 +14,29 @@ from scheduler.service.loop import capacity_offers, decisions, gang_updates
 from scheduler.workloads import identities, observed_gangs, operators
 
 ASKS_AGAIN_S = 60.0
-"""Kueue has asked again so long after a Retry, unless the Workload has got no quota since."""
+"""The time within which Kueue repeats its request after a Retry, provided that the Workload regains quota."""
 
 
 @dataclass(slots=True, eq=False)
 class ReservationRequests:
-    """What was asked since the last turn, in order: Kueue may cancel a request and repeat it at once.
+    """Handles the reservation requests of Kueue's admission check in order, since Kueue may cancel and at once repeat one.
 
     Attributes
     ----------
     _untold : dict of gang key to float
-        When it is to be said that devices are kept for a gang.
+        When to report that devices are reserved for a gang.
     _obstacles : dict of gang key to str
-        What was last said to keep the pods from those devices.
+        The last reported reason why the pods do not use the reserved devices yet.
     _unrecorded : dict of gang key to float
-        When that has lasted long enough for an Event: every start passes several obstacles in moments.
+        When that reason has lasted long enough for an Event. Every start briefly passes through several reasons.
     _unasked : dict of gang key to float
-        When it is to be said that a refusal is an old one.
+        When to report that a refusal may be outdated.
     _ended : set of str
-        UIDs of the Workloads that have come to ask for nothing any more since the last turn.
+        UIDs of the Workloads that were finished, deactivated or deleted since the last iteration.
     _offered : dict of UID to tuple of str
-        Way, place and other gangs of the last offer to a Workload: its gang is forgotten with each refusal.
+        The kind, location and victims of the last offer to each Workload, whose gang is dropped after each refusal.
     _growing : dict of gang key to UID
-        The Workload for which the status of a gang that runs says that it has no room to grow.
+        The Workload whose declined growth the status of a running gang reports.
     """
 
     core: decisions.Decisions
@@ -52,7 +52,7 @@ class ReservationRequests:
     _rooms: capacity_offers.ImmediateSearch = field(default_factory=capacity_offers.ImmediateSearch)
 
     def changed(self, change: mirror.Change) -> None:
-        """Take note of Workloads that will not ask again, or whose pods wait for something else now."""
+        """Handle a change of a Kueue Workload: record whether it has ended, and schedule updates of outdated statuses."""
         if change.kind != kueue.WORKLOADS:
             return
         before, after = (each and kueue_messages.state(each) for each in (change.before, change.after))
@@ -72,14 +72,14 @@ class ReservationRequests:
             self.core.known.wake.set()
 
     def _outdate(self, reserver: str) -> None:
-        """Have the next turn say that the refusal of a Workload is an old one."""
+        """Make the next iteration report that the last refusal of the Workload `reserver` is outdated."""
         for key, (uid, _) in self.core.declined.items():
             if uid == reserver and key in self._unasked:
                 self._unasked[key] = 0.0
         self.core.known.wake.set()
 
     def take(self, now: float) -> None:
-        """Handle the requests for gangs without pods, and their ends."""
+        """Process the queued reservation requests and cancellations in order."""
         requests = list(self.asked)
         self.asked.clear()
         for workload, reserver in requests:
@@ -93,11 +93,11 @@ class ReservationRequests:
                 self._end_growth(key)
 
     def _prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str) -> tracked_gangs.TrackedGang | None:
-        """Return the gang that has stood for a prebuilt Workload, if its job is known by now."""
+        """Return the placeholder gang that holds the reservation of a prebuilt Workload whose real job is now `workload`."""
         return next((gang for gang in self.core.registry.reserved_for(reserver) if _is_other_job(gang, workload)), None)
 
     def _end_prebuilt(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
-        """Forget that gang, also where only its record is left to say that it had no room."""
+        """Drop the placeholder gang of a prebuilt Workload, including a GangPlacement that remains from a refusal."""
         if (gang := self._prebuilt(workload, reserver)) is not None:
             self.core.run(kueue_reservations.release(self.core, gang, now), now)
         for key, (uid, gang) in list(self.core.declined.items()):
@@ -106,16 +106,16 @@ class ReservationRequests:
                 self.core.executor.finished(gang)
 
     def _end_growth(self, key: str) -> None:
-        """Have a gang say no more that it has no room to grow: no change of its pods may follow."""
+        """Clear the message about declined growth and requeue the gang, because no pod change may follow."""
         gang = self.core.registry.gangs.get(key)
         if self._growing.pop(key, "") and gang is not None:
             gang.status.growth = ""
             self.core.registry.look_again(gang)
 
     def answer(self, now: float) -> None:
-        """Answer Kueue about the gangs that have no room, and forget them: the answer makes Kueue take back their quota.
+        """Send Kueue the refusals for gangs that got no capacity, and drop those gangs. Kueue then revokes their quota.
 
-        At the end of a turn, since what had no room at first may have been given some.
+        This runs at the end of an iteration, because a gang that was refused at first may still get capacity.
         """
         answers, self.core.answers = self.core.answers, {}
         for key, answer in answers.items():
@@ -129,13 +129,13 @@ class ReservationRequests:
         self._say_unasked(now)
         self._forget_ended()
         self._say_kept(now)
-        if self.core.answers:  # what was given back started some, and was too little for others
+        if self.core.answers:  # the freed capacity has caused further refusals
             self.core.known.wake.set()
 
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
     ) -> reservation_answer.Answer:
-        """Return a refusal with what would let the gang start, and say that in its status: Kueue sees no devices."""
+        """Add to a refusal, and to the gang's status, a preemption or move that would let it start. Kueue sees no devices."""
         if not isinstance(answer, reservation_answer.Wait) or answer.soon:
             return answer
         offer = self._rooms.offer(self.core.machine, gang.key, now)
@@ -149,7 +149,7 @@ class ReservationRequests:
         return replace(answer, message=f"{refusal_messages.text(refusal)}; {gang_messages.offered(offer)}{beside}")
 
     def _forget_ended(self) -> None:
-        """Delete the records that say why Workloads wait which do not any more: their owners may stay for long."""
+        """Delete the GangPlacements of declined Workloads that have ended. Their owners may exist for much longer."""
         ended, self._ended = self._ended, set()
         for uid in ended:
             self._offered.pop(uid, None)
@@ -162,7 +162,7 @@ class ReservationRequests:
                     self.core.executor.finished(gang)
 
     def _say_unasked(self, now: float) -> None:
-        """Say that Kueue does not ask any more: what the gang lacked may be free by now."""
+        """Report on declined gangs that Kueue has not retried, so their last wait reason may be outdated."""
         for key, due in list(self._unasked.items()):
             reserver, gang = self.core.declined.get(key, ("", None))
             if gang is not None and now < due:
@@ -178,7 +178,7 @@ class ReservationRequests:
                 self.core.executor.say_unasked(gang)
 
     def _is_deserted(self, gang: tracked_gangs.TrackedGang, reserver: str) -> bool:
-        """Return whether only the Workload is left of a pod group: no pod waits, and Kueue makes none."""
+        """Return whether only the Workload of a plain pod group remains. It has no live pods, and Kueue creates none."""
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         if any(not (pod.deleting or pod.finished) for pod in members):
             return False
@@ -186,7 +186,7 @@ class ReservationRequests:
         return any(each.uid == reserver and kueue.LACKS_PODS in each.true for each in workloads)
 
     def _say_kept(self, now: float) -> None:
-        """Say that devices are kept for pods which Kueue does not let start yet: another check may take minutes."""
+        """Report reservations whose pods Kueue has not started yet. Another admission check may take minutes."""
         workloads: dict[str, kueue.Workload] = {}
         for key, due in list(self._untold.items()):
             gang = self.core.registry.gangs.get(key)
@@ -207,7 +207,7 @@ class ReservationRequests:
                 self._say_obstacle(gang, kueue_messages.held_by(members, workloads.get(gang.reserver), suspended), now)
 
     def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:
-        """Give back what is kept for pods that have come as no gang; return whether they have."""
+        """Cancel a reservation whose pods were created without gang annotations, and return whether that happened."""
         if workload is None or not workload.admitted:
             return False
         if why := unannotated_pods.text(self.core.known, gang.workload.identity, workload):
@@ -218,7 +218,7 @@ class ReservationRequests:
         return bool(why)
 
     def _say_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
-        """Say in the status at once what keeps the pods from their devices, and in an Event when it lasts."""
+        """Report why the pods do not use their reserved devices: at once in the status, and in an Event if it persists."""
         if obstacle != self._obstacles.get(gang.key):
             if gang.key in self._obstacles:
                 self._unrecorded[gang.key] = now + patience.SAY_S
@@ -232,10 +232,10 @@ class ReservationRequests:
             self.core.executor.record_reserved(gang, obstacle)
 
     def _reserve(self, workload: observed_gangs.ObservedGang, reserver: str, now: float) -> None:
-        """Ask for devices for a gang without pods."""
+        """Handle one request from Kueue: reserve devices for a gang without pods, or check whether a running gang can grow."""
         self.updates.catch_up(workload, now)
         gang, moves = self.core.run(kueue_reservations.prepare(self.core, workload, reserver, now), now)
-        waited = self.core.declined.pop(gang.key, None) is not None  # its record says that there is no room
+        waited = self.core.declined.pop(gang.key, None) is not None  # its status still shows the refusal
         self._untold[gang.key] = now if waited or moves else now + patience.SAY_S
         self._obstacles.pop(gang.key, None)
         self._unrecorded[gang.key] = now + patience.SAY_S
@@ -262,9 +262,9 @@ class ReservationRequests:
         self._refuse_at_once(gang)
 
     def _refuse_at_once(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Pass on the refusal of a gang whose pods came before its admission, as those of an elastic job do.
+        """Send the refusal immediately if the gang's pods exist before its admission, as those of an elastic job do.
 
-        These end the reservation within this turn, so the check would get no answer at its end.
+        The pods end the reservation within this iteration, so the check would otherwise get no answer.
         """
         members = self.core.known.gangs.members(identities.base(gang.workload.identity).key)
         let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
@@ -280,9 +280,9 @@ def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.Obse
 
 
 def _asks_otherwise(before: kueue.Workload, after: kueue.Workload) -> bool:
-    """Return whether a Workload that waits for quota was given other pods, another priority or another queue.
+    """Return whether the pod sets, priority or queue of a Workload without quota have changed.
 
-    Pod sets also change when their admission goes, which is no news.
+    Changes to the pod sets that result from losing the admission are ignored.
     """
     if after.reserved:
         return False

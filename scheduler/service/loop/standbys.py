@@ -1,7 +1,7 @@
-"""What a replica does while it stands by so that it can lead at once, and what its first term takes over.
+"""The state that a standby replica keeps up to date for a fast failover, and its handover on becoming the leader.
 
-The leader's loop, machine and decision log are new, and learn the cluster from the same events as after a cold start. It
-only keeps results that it would compute alike: the mirror, the fleet, derivations, and what plain pods hold.
+The leader's loop, decision machine and decision log are new, and get the same events as after a cold start. Only
+results that would come out the same are reused: the mirror, the fleet, derived gangs, and the usage of plain pods.
 """
 
 import itertools
@@ -15,15 +15,15 @@ from scheduler.objects import pods
 from scheduler.service.loop import decisions
 
 PAUSE_S = 1.0
-"""Between two looks at the gangs that have changed: a gang that starts changes many times in that."""
+"""The interval between passes over the changed gangs. It batches the many changes of a starting gang."""
 
 AT_ONCE = 50
-"""Gangs that one turn derives; the extender is answered in between."""
+"""The number of gangs derived in one iteration. Extender requests are answered between iterations."""
 
 
 @dataclass(slots=True, eq=False)
 class Preparation:
-    """Keeps the derivations of gangs up to date. A leader checks each before it uses it, so a stale one only costs time."""
+    """Keeps a standby's cache of derived gangs warm. The leader validates each entry, so a stale one only costs time."""
 
     core: decisions.Decisions
     _free_at: float = -math.inf
@@ -46,10 +46,10 @@ class Preparation:
 
 
 def take_over(known: world.World, counted: foreign_usage.ForeignUsage) -> list[list[events.Occupied]]:
-    """Make a standby's world ready for a new loop; return what its plain pods hold, grouped by the amounts.
+    """Prepare a standby's cache for a new loop, and return the usage events of its plain pods, grouped by equal requests.
 
-    A plain pod runs, is of no gang, has no devices or volumes, and has not changed since the standby counted it. What it
-    holds follows from the pod alone. All other pods are counted anew.
+    A plain pod is running, belongs to no gang, has no devices or volumes, and is unchanged since the standby counted
+    it. Its usage depends only on the pod itself. All other pods are counted again.
     """
     of_gangs = (pod.uid for gang in known.gangs.heeded() for pod in known.gangs.members(gang.key))
     special = {*of_gangs, *known.moved_pods}
@@ -68,7 +68,7 @@ def take_over(known: world.World, counted: foreign_usage.ForeignUsage) -> list[l
 
 
 def count_plain(core: decisions.Decisions, plain: list[list[events.Occupied]], now: float) -> Iterator[None]:
-    """Report what `take_over` has returned, in steps between which the cluster may change."""
+    """Send the usage from `take_over` to the decision machine, yielding after each group. The cluster may change meanwhile."""
     for group in plain:
         core.decide(core.foreign.inherit(group), now)
         yield

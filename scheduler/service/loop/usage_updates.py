@@ -1,4 +1,4 @@
-"""Reports to the machine what changes in the fleet, and who else holds devices."""
+"""Sends the decision machine changes to nodes and to foreign usage, which is all usage outside Muster's plans."""
 
 import math
 from collections import Counter
@@ -17,13 +17,13 @@ from scheduler.snapshot import topologies
 from scheduler.writer import devices_free
 
 SETTLE_S = 5.0
-"""After an outage nodes come back one by one. They are opened together, once none has come for so long ..."""
+"""Nodes that return one by one after an outage become schedulable together, once none has returned for this long."""
 
 SETTLE_MOST_S = 30.0
-"""... or the first has waited so long: a gang that starts on the first few keeps their bandwidth for life."""
+"""The longest delay for a returned node. The delay exists because a gang keeps the bandwidth of the nodes it starts on."""
 
 CROWD = 1000
-"""So many pods are counted in one step at the start; that takes a tenth of a second or two."""
+"""The number of pods counted in one batch at startup, which takes 0.1 to 0.2 s."""
 
 
 @dataclass(slots=True, eq=False)
@@ -40,15 +40,17 @@ class UsageUpdates:
     _closed: dict[str, tuple[node_admission.Taint, ...]] = field(default_factory=dict)
     _returned: dict[str, float] = field(default_factory=dict)
     _nodes: pending_daemons.Nodes = field(default_factory=dict)
-    _settled: dict[str, pods.Pod] = field(default_factory=dict, init=False)  # reported, and the same in any fleet
+    # already reported, and independent of the topology
+    _settled: dict[str, pods.Pod] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         self.core.count_foreign_usage = self.update_foreign_usage
 
     def begin(self, now: float) -> None:
-        """Report what is closed before any gang is looked at: nodes, and tainted devices that no pod holds.
+        """Report unschedulable nodes and unallocated tainted devices to the decision machine, before any gang is handled.
 
-        A gang that runs on a tainted device is adopted first and keeps it; `update_taints` reports that device afterwards.
+        A gang that runs on a tainted device is adopted first and keeps it. `update_taints` reports that device
+        afterwards.
         """
         self._note_nodes()
         self.update_closed_nodes(now)
@@ -61,7 +63,7 @@ class UsageUpdates:
         self._taint([device for device in self._tainted() if device not in held], now)
 
     def update_fleet(self, now: float) -> None:
-        """Compile what changed and report the difference to the machine."""
+        """Recompile the topology if nodes or devices have changed, and send the changes to the decision machine."""
         if not self.known.fleet_changed:
             return
         self.known.fleet_changed = False
@@ -80,7 +82,7 @@ class UsageUpdates:
         self.update_taints(now)
 
     def update_closed_nodes(self, now: float) -> None:
-        """Report on which nodes nothing new can start, and which are open again."""
+        """Report to the decision machine which nodes have become unschedulable, and which are schedulable again."""
         entrances = self.core.compiled.entrances
         for node in sorted(self.core.compiled.closed):
             if self._closed.get(node) != entrances.get(node, ()):
@@ -98,17 +100,17 @@ class UsageUpdates:
             self.core.decide(events.NodeUncordoned(node), now)
 
     def _note_nodes(self) -> None:
-        """Remember all labels and taints: a topology has those that pods ask about, so it changes with a new question too."""
+        """Save all nodes' labels and taints. The topology has only those that pods refer to, so new pods can change it too."""
         self._nodes = {name: self.known.live.node(name) for name in self.core.compiled.topology.row}
 
     def _expect_daemons(self, opened: Collection[str], before: pending_daemons.Nodes, now: float) -> None:
-        """Leave room on some nodes for the pods of DaemonSets, before gangs that wait get there."""
+        """Reserve capacity for expected DaemonSet pods on newly schedulable nodes, before waiting gangs are placed there."""
         for node, like in pending_daemons.expected(opened, self.known, before):
             for event in self.foreign.expect(node, like, now + pending_daemons.WAIT_S):
                 self.core.decide(event, now)
 
     def _opens_at(self, now: float) -> float:
-        """Return when the returned nodes are opened: at once unless others are out, which may be about to return too."""
+        """Return when the returned nodes become schedulable: at once, unless other nodes are not Ready and may return too."""
         if not self._returned:
             return math.inf
         nodes = (self.known.live.node(name) for name in self.core.compiled.closed)
@@ -117,19 +119,19 @@ class UsageUpdates:
         return min(min(self._returned.values()) + SETTLE_MOST_S, max(self._returned.values()) + SETTLE_S)
 
     def update_taints(self, now: float) -> None:
-        """Report which devices may not be given out, and warn of devices that any pod may take."""
+        """Report tainted devices to the decision machine, and warn about devices that lack the ownership taint."""
         self._taint(self._tainted(), now)
         self.verifier.taints()
 
     def update_bound_pods(self, now: float) -> None:
-        """Report what pods without claims have taken, before any other event can start a gang there.
+        """Report the usage of newly bound pods without claims, before any other event can start a gang on their nodes.
 
-        The changes of a turn span seconds where the mirror has put them off: one pod may have the room that another has left.
+        Deferred changes can span seconds, so one pod may already use the capacity that another has freed.
         """
         self._report_bound(list(self.known.moved_pods), now)
 
     def count_crowd(self, now: float) -> Iterator[None]:
-        """Do as `update_bound_pods` where there are many pods, in steps between which the cluster may change."""
+        """Run `update_bound_pods` in batches if there are many pods, yielding in between. The cluster may change meanwhile."""
         uids = list(self.known.moved_pods)
         if len(uids) <= CROWD:
             return
@@ -142,7 +144,8 @@ class UsageUpdates:
         follows: list[events.Event] = []
         for uid in uids:
             pod = self.known.moved_pods[uid]
-            # The pod of a DaemonSet may come in the turn in which its node opens, and then no other stands in for it.
+            # A DaemonSet pod may appear in the iteration in which its node becomes schedulable, and then has no
+            # placeholder.
             if not (pod.node or pod.owner.kind == "DaemonSet") or pod.claims or pod.finished or self._is_ours(uid, pod):
                 continue
             follows += self._changes(pod, False, now)
@@ -152,7 +155,7 @@ class UsageUpdates:
             self.core.decide(event, now)
 
     def _is_ours(self, uid: str, pod: pods.Pod) -> bool:
-        """Return whether a pod is gone, or is counted with a gang."""
+        """Return whether a pod is not foreign usage, because it is deleted or accounted to a gang."""
         planned = self.core.executor.members
         if uid in planned or uid not in self.known.by_uid:
             return True
@@ -161,7 +164,7 @@ class UsageUpdates:
         )
 
     def _changes(self, pod: pods.Pod, ours: bool, now: float) -> Iterator[events.Event]:
-        """Yield what the machine has to learn of a pod."""
+        """Yield the events that update the pod's foreign usage in the decision machine."""
         identity = self.known.gangs.gang_of((pod.namespace, pod.name))
         gang = identity.key if identity is not None and identity.kind != "Pod" else ""
         yield from self.foreign.pod(registry.with_resources(pod, self.known), ours, self.known.live, gang)
@@ -169,12 +172,12 @@ class UsageUpdates:
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 
     def update_foreign_usage(self, now: float) -> None:
-        """Report what pods and claims hold that are of no gang with a plan."""
+        """Send the decision machine the changed usage of pods and claims that belong to no plan."""
         moved, self.known.moved_pods = self.known.moved_pods, {}
         claims, self.known.moved_claims = self.known.moved_claims, {}
         planned = self.core.executor.members
         self.core.victims = {uid for uid in self.core.victims if uid in self.known.by_uid}
-        self._update_ending(moved, now)  # before a gang asks for what these pods leave
+        self._update_ending(moved, now)  # before a gang requests the capacity that these pods free
         mounted, self.known.mounted.moved = self.known.mounted.moved, set()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
         self._report_moved(moved, now)
@@ -196,7 +199,10 @@ class UsageUpdates:
         self._update_overdue(now)
 
     def _report_moved(self, moved: dict[str, pods.Pod], now: float) -> None:
-        """Report pods. Those without claims that have ended are one event: each would have the queue served."""
+        """Report the usage of changed pods.
+
+        Finished pods without claims share one event, since each causes a scheduling pass.
+        """
         ended = []
         settled, self._settled = self._settled, {}
         for uid, pod in moved.items():
@@ -221,7 +227,7 @@ class UsageUpdates:
                 self.core.decide(event, now)
 
     def _update_foreign_devices(self, now: float) -> None:
-        """Report what no pod can get of other drivers' devices; what ends comes first, so that it is never free meanwhile."""
+        """Report the unavailable devices of other drivers. Terminating usage goes first, so that it never appears free."""
         ending = foreign_devices.ending(self.known, self._counted)
         missing = foreign_devices.missing(self.known, self._counted)
         for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
@@ -240,12 +246,12 @@ class UsageUpdates:
         return held.use.resources if held is not None else ()
 
     def _update_ending(self, moved: Iterable[str], now: float) -> None:
-        """Report what is about to be free by what happened to some pods."""
+        """Report the capacity that will soon be free because pods in `moved` (UIDs) are terminating."""
         for event in self.foreign.ends(moved, self._leaves, now):
             self.core.decide(event, now)
 
     def _update_overdue(self, now: float) -> None:
-        """Report what should be free by now and is not: others may have to leave for a gang that waits for it."""
+        """Report the capacity that terminating pods have failed to free in time, so that waiting gangs may preempt others."""
         late = []
         for holder, since in self.foreign.ending.items():
             left_s = max((self._left_s(uid, now - since) for uid in self.foreign.users_of(holder)), default=0.0)
@@ -254,7 +260,7 @@ class UsageUpdates:
             else:
                 late.append(holder)
         for uid in (uid for holder in late for uid in self.foreign.users_of(holder)):
-            if (successor := self.known.leaving.pop(uid, None)) is not None:  # its rules count for that gang again
+            if (successor := self.known.leaving.pop(uid, None)) is not None:  # its constraints apply to that gang again
                 self.known.gangs.mark(successor.key)
         follows = list(self.foreign.not_ending(late))
         self.known.unreleased = self.foreign.unreleased()
@@ -262,21 +268,24 @@ class UsageUpdates:
             self.core.decide(event, now)
 
     def _leaves(self, uid: str) -> bool:
-        """Return whether a pod is being evicted or deleted, has finished or is gone; what is no pod stays."""
+        """Return whether a pod is evicted, terminating, finished or gone.
+
+        This is False for claim consumers that are not pods.
+        """
         pod = self.known.pod_of(uid)
         if pod is None:
             return "/" not in uid
         return bool(pod.deleting or pod.evicted or pod.finished) or uid in self.core.victims
 
     def _left_s(self, uid: str, known_s: float) -> float:
-        """Return how long a pod may still have its devices, of which is known for some time that it leaves."""
+        """Return how many more seconds to wait for the devices of a pod that has counted as terminating for `known_s`."""
         pod = self.known.pod_of(uid)
         if pod is None or pod.finished or (uid in self.core.victims and not (pod.deleting or pod.evicted)):
             return devices_free.WAIT_S - known_s
         return devices_free.awaited_s(self.known, pod) if self._leaves(uid) else 0.0
 
     def update_conflicts(self, now: float) -> None:
-        """Close devices that are given out twice."""
+        """Exclude doubly allocated devices from placement, and readmit those whose conflict is resolved."""
         for event in self.verifier.devices(self.foreign):
             self.core.decide(event, now)
 
@@ -290,9 +299,10 @@ class UsageUpdates:
     def _returned_in_use(
         self, before: topologies.Topology, after: topologies.Topology, changed: set[str]
     ) -> list[nodes.NodeTopology]:
-        """Return the machines that publish devices only now, or again, which pods of no planned gang have.
+        """Return the nodes with newly published devices that pods outside all plans already use.
 
-        After a reboot these are in claims; beside a new driver the pods of a device plugin have them.
+        After a reboot, such devices are in existing claims. After a driver is installed, device plugin pods may use
+        them.
         """
         planned, returned, live = self.core.executor.members, [], self.known.live
         changed = {name for name in changed if name in after.row}
@@ -310,7 +320,7 @@ class UsageUpdates:
         return returned
 
     def _recount(self, nodes: Collection[str]) -> None:
-        """Look at the claims and the pods of device plugins on some nodes again: these may have other devices now."""
+        """Mark the claims and device plugin pods on `nodes` for recounting, because the nodes' devices may have changed."""
         for node in sorted(nodes):
             for claim in self.known.on_pool.get(node, {}).values():
                 self.known.moved_claims.setdefault(claim.uid, claim)
@@ -319,7 +329,7 @@ class UsageUpdates:
 
 
 def _opened(before: topologies.Topology, after: topologies.Topology, changed: Iterable[str]) -> set[str]:
-    """Return those of the changed nodes that came, or have other labels or taints."""
+    """Return the `changed` nodes that are new or have different labels or taints."""
 
     def marks(fleet: topologies.Topology, name: str) -> object:
         row = fleet.row.get(name)

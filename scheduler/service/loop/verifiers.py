@@ -1,7 +1,7 @@
-"""Finds devices that are given out twice, and devices of ours that other allocators may take.
+"""Detects doubly allocated devices, and devices of Muster's driver that other allocators could take.
 
-It reads allocated claims only, as `double_allocation` does, so that it can't share a mistake of the plans. Claims and pods
-whose devices are given out twice get a warning, and nothing more of such a device is given out until that ends.
+Like `double_allocation`, it reads only allocated claims, so that it can't repeat a mistake in the plans. The claims and
+pods in a conflict get a warning, and the device is excluded from placement until the conflict ends.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -21,32 +21,32 @@ from scheduler.writer import kubernetes_events
 RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 NODES_NAMED = 8
-"""Nodes with devices that are not owned get an Event, so many of them; the log has the number of all."""
+"""The maximum number of nodes that get an Event about a missing ownership taint. The log has the total count."""
 
 log = structlog.get_logger()
 
 
 def silent(subject: kubernetes_events.Subject, reason: kubernetes_events.Reason, text: str) -> None:
-    """Record nothing: what a replica that stands by does."""
+    """Discard an Event. Standby replicas use this as their recorder."""
 
 
 @dataclass(slots=True, eq=False)
 class Verifier:
-    """Reports devices that are given out twice, and those that are not owned.
+    """Reports doubly allocated devices, and devices that lack the ownership taint.
 
     Parameters
     ----------
     record : callable
-        Writes an Event.
+        Records an Event.
     owned : bool
-        The administrator says that all devices of ours carry the ownership taint.
+        Whether all of Muster's devices are expected to have the ownership taint.
 
     Attributes
     ----------
     standing : dict of pool to conflicts
-        What is given out twice now.
+        The current double allocations.
     conflicts : int
-        Conflicts since the start, each counted once while it lasts.
+        The number of distinct conflicts since startup.
     unowned : dict of node to devices
         Devices of Muster's driver without the taint.
     """
@@ -59,7 +59,7 @@ class Verifier:
     unowned: dict[str, tuple[str, ...]] = field(default_factory=dict)
 
     def devices(self, foreign: foreign_usage.ForeignUsage) -> Iterator[events.Event]:
-        """Yield what closes devices that are given out twice since the last call, and opens those that no longer are."""
+        """Check the changed pools for double allocations, and yield the events that exclude or readmit those devices."""
         pools, self.known.moved_pools = self.known.moved_pools, set()
         if not pools:
             return
@@ -70,7 +70,7 @@ class Verifier:
         yield from foreign.conflicts(_closed(twice, self.known))
 
     def taints(self) -> None:
-        """Look at the published devices again if any has changed, and report which of ours lack the ownership taint."""
+        """If published devices have changed, report the devices of Muster's driver that lack the ownership taint."""
         if not self.owned or not self.known.devices_changed:
             return
         self.known.devices_changed = False
@@ -93,7 +93,7 @@ class Verifier:
             )
 
     def recount(self, nodes: Iterable[str] | None = None) -> None:
-        """Compare the claims on some nodes, or all, again at the next call of `devices`: their machines may be new."""
+        """Make the next call of `devices` recheck the claims on `nodes` (all by default), whose devices may have changed."""
         self.known.moved_pools.update(self.known.on_pool if nodes is None else self.known.on_pool.keys() & nodes)
 
     def _pool(self, pool: str) -> bool:
@@ -139,9 +139,9 @@ def _within(claim: claims.Claim, pool: str) -> claims.Claim:
 def _closed(
     conflicts: Iterable[double_allocation.Conflict], known: world.World
 ) -> dict[tuple[str, str], snapshots.Grant]:
-    """Return what is kept from new plans by node and device name: all that is left of the device.
+    """Return, by node and device name, a grant that blocks the remaining capacity of each conflicting device.
 
-    Accelerators are only counted, and one that is given out twice counts twice already.
+    Accelerators need none. They are only counted, so a doubly allocated one already counts twice.
     """
     closed = {}
     for conflict in conflicts:

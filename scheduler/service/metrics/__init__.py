@@ -1,1 +1,1 @@
-"""What the scheduler counts and measures, for Prometheus."""
+"""The scheduler's Prometheus metrics."""

@@ -1,4 +1,4 @@
-"""Gauges of fleet, queue and tenants, computed from the machine at each scrape."""
+"""Gauges for the cluster, the queue and the tenants, computed from the decision machine at each scrape."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -15,14 +15,14 @@ from scheduler.service.metrics import fleet, gauges, tenants, waste
 
 @dataclass(slots=True, eq=False)
 class Cluster(registry.Collector):
-    """Reads the control loop; runs on the loop's own thread, so that what it reads is of one instant.
+    """A Prometheus collector for the control loop's state. It runs on the loop's thread, so its values are consistent.
 
     Parameters
     ----------
     loop : callable
-        The control loop of this term, None before the first.
+        Returns the current control loop, or None before the first sync.
     leading : callable
-        Whether this process leads.
+        Returns whether this replica is the leader.
     """
 
     loop: Callable[[], control_loop.ControlLoop | None]
@@ -31,7 +31,6 @@ class Cluster(registry.Collector):
     _models: fleet.Models | None = None
 
     def register(self, own: prometheus_client.CollectorRegistry) -> None:
-        """Be asked by a registry from now on."""
         own.register(self)
 
     def collect(self) -> Iterator[metrics_core.Metric]:

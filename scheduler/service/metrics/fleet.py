@@ -1,4 +1,4 @@
-"""GPUs of the fleet by model and state, and the capacity that is left in one domain of each level."""
+"""Gauges for the cluster's GPUs by model and state, and for the free capacity of the domains at each level."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,11 +13,10 @@ from scheduler.service.metrics.gauges import gauge
 from scheduler.snapshot import snapshots, topologies
 
 STATES = ("free", "partial", "used", "closed", "failed", "held_by_plugin", "held_by_driver")
-"""Wholly free on an open node; shared or partitioned in part; wholly taken; free, but its node is shut; failed; healthy, but
-a device plugin or another DRA driver gives it out too."""
+"""The values of the `state` label of `muster_gpus`. The metric's help text defines them."""
 
 MAX_MODELS = 32
-"""Models that have series of their own; those with the most GPUs."""
+"""The maximum number of GPU models with their own series. The models with the most GPUs are chosen."""
 
 OTHER = "other"
 
@@ -27,15 +26,15 @@ Masks = NDArray[np.uint32]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Models:
-    """Models of a fleet.
+    """An index of the cluster's GPUs by model.
 
     Attributes
     ----------
     names : tuple of str, length M
     of : ndarray of int16, shape (N, G)
-        Model of each GPU, -1 where a node has none.
+        The model of each GPU of each node, or -1 for an empty slot.
     gpus : ndarray of int64, shape (M, V)
-        GPUs of each model in each domain.
+        The number of GPUs of each model in each domain.
     """
 
     topology: topologies.Topology
@@ -45,7 +44,7 @@ class Models:
 
 
 def models(fleet: topologies.Topology) -> Models:
-    """Return the models of a fleet, those beyond `MAX_MODELS` under one name."""
+    """Index a topology's GPUs by model, grouping the models beyond `MAX_MODELS` as `OTHER`."""
     counts = Counter(gpu.model.name for node in fleet.nodes for gpu in node.gpus)
     most = sorted(counts, key=lambda name: (-counts[name], name))[:MAX_MODELS]
     names = (*sorted(most), OTHER) if len(counts) > len(most) else tuple(sorted(most))
@@ -64,16 +63,16 @@ def families(
     failed: Masks | None = None,
     elsewhere: Mapping[str, Masks] | None = None,
 ) -> Iterator[metrics_core.Metric]:
-    """Yield the gauges of the GPUs.
+    """Yield the gauges for GPU states, reserved GPUs and free domains.
 
     Parameters
     ----------
     held : iterable of Holding
-        Gangs with devices; those not confirmed yet are reservations.
+        The gangs that hold devices. Unconfirmed ones count as reservations.
     failed : ndarray of uint32, shape (N,), optional
-        GPUs that are failed, as bits; those of the snapshot without.
+        A bit mask of each node's failed GPUs. The default is the snapshot's.
     elsewhere : mapping of state to ndarray of uint32, shape (N,), optional
-        GPUs that other programs hold, as bits.
+        Bit masks of the GPUs that a device plugin or another driver serves.
     """
     counts = by_state(snapshot, kinds, failed, elsewhere)
     rows = ((kinds.names[model], STATES[state], int(count)) for (model, state), count in np.ndenumerate(counts))

@@ -12,7 +12,7 @@ from scheduler.service.metrics import cluster, requests, watches, work
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Meters:
-    """What is counted and by whom."""
+    """The Prometheus registry of the process, and the collectors that other components update."""
 
     registry: prometheus_client.CollectorRegistry
     requests: requests.Requests
@@ -21,14 +21,14 @@ class Meters:
 
 
 def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[], bool]) -> Meters:
-    """Return the metrics of a process.
+    """Create a registry with all of the scheduler's metrics.
 
     Parameters
     ----------
     loop : callable
-        The control loop of this term, None before the first.
+        Returns the current control loop, or None before the first sync.
     leading : callable
-        Whether this process leads.
+        Returns whether this replica is the leader.
     """
     prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]  # they would double the series
     own = prometheus_client.CollectorRegistry()
@@ -39,5 +39,4 @@ def new(loop: Callable[[], control_loop.ControlLoop | None], leading: Callable[[
 
 
 def known(loop: control_loop.ControlLoop | None) -> world.World | None:
-    """Return the world of a loop."""
     return loop.known if loop is not None else None

@@ -5,16 +5,16 @@ import prometheus_client
 VERBS = {"GET": "read", "POST": "create", "PUT": "replace", "PATCH": "patch", "DELETE": "delete"}
 
 BUCKETS = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0)
-"""Seconds."""
+"""The buckets of the latency histogram, in seconds."""
 
 MAX_RESOURCES = 64
-"""Resources that have series of their own; the scheduler uses about 25."""
+"""The maximum number of API resources with their own series. The scheduler uses about 25."""
 
 OTHER = "other"
 
 
 class Requests:
-    """Counts requests; `observe` is what the client is given."""
+    """Metrics for the count and latency of API requests. The API client calls `observe` after each request."""
 
     def __init__(self, registry: prometheus_client.CollectorRegistry) -> None:
         self._count = prometheus_client.Counter(

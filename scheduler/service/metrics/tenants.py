@@ -1,4 +1,4 @@
-"""Gangs that wait and run, and their tenants."""
+"""Gauges for waiting and running gangs, and for their tenants."""
 
 import statistics
 from collections import Counter
@@ -14,7 +14,7 @@ from scheduler.service.metrics.gauges import gauge
 from scheduler.writer import gang_statuses
 
 MAX_TENANTS = 100
-"""Tenants that have series of their own: those with the most GPUs, then with the most waiting gangs."""
+"""The maximum number of tenants with their own series, chosen by most GPUs and then by most waiting gangs."""
 
 OTHER = "other"
 
@@ -23,7 +23,7 @@ _STATISTICS = (("min", min), ("median", statistics.median), ("max", max))
 
 
 def tenants(core: decision_machine.Machine) -> Mapping[str, str]:
-    """Return what each tenant is called in labels: itself, or `OTHER` beyond `MAX_TENANTS`."""
+    """Map each tenant to its metric label, which is its name, or `OTHER` beyond `MAX_TENANTS`."""
     waiting = Counter(entry.gang.tenant for entry in core.queue.waiting.values())
     used = core.ledger.used
     known = {*waiting, *core.ledger.quotas, *(tenant for tenant, milli in used.items() if milli)}

@@ -12,17 +12,15 @@ from scheduler.placement.score import fragmentation
 from scheduler.snapshot import snapshots, topologies
 
 MAX_ITEMS = 16
-"""Kinds of pods that the measure asks about: the most frequent ones."""
+"""How many of the most frequent pod requests the fragmentation measure considers."""
 
 
 @dataclass(slots=True, eq=False)
 class Waste:
-    """Keeps the measure and its last result, which cost more than to read them.
+    """Computes the GPU fragmentation gauges, and caches the compiled measure and its last result.
 
-    Notes
-    -----
-    The target is the policy's where it has one, else what gangs hold and wait for now, pods of the same request added
-    up. Source of the measure: see `scheduler.placement.score.fragmentation`.
+    Fragmentation is relative to a target mix of pod requests: that of the scoring policy if it has one, otherwise that
+    of the running and waiting gangs. `scheduler.placement.score.fragmentation` defines the measure.
     """
 
     _key: tuple[topologies.Topology, targets.TargetWorkload] | None = None
@@ -31,7 +29,7 @@ class Waste:
     _gpus: float = 0.0
 
     def families(self, core: decision_machine.Machine) -> Iterator[metrics_core.Metric]:
-        """Yield the gauges; without a target they have no samples."""
+        """Yield the fragmentation gauges. They have no samples if there is no target mix of pod requests."""
         gpus = self.gpus(core)
         yield metrics_core.GaugeMetricFamily(
             "muster_fragmented_gpus",
@@ -49,7 +47,7 @@ class Waste:
         )
 
     def gpus(self, core: decision_machine.Machine) -> float | None:
-        """Return the fragmentation in GPUs, None without a target."""
+        """Return the number of free GPUs that the average pod can't use, or None if there is no target mix of pod requests."""
         measure = self._compiled(core)
         if not measure.total:
             return None
@@ -61,7 +59,7 @@ class Waste:
         return self._gpus
 
     def _compiled(self, core: decision_machine.Machine) -> fragmentation.Fragmentation:
-        """Return the measure for the policy's target, or for what is there."""
+        """Return the fragmentation measure for the policy's target workload, or else for the current gangs."""
         if core.scoring.target.items:
             return core.scoring.tables.whole
         wanted = observed(core)
@@ -72,7 +70,7 @@ class Waste:
 
 
 def observed(core: decision_machine.Machine) -> targets.TargetWorkload:
-    """Return what gangs hold and wait for now: pods with GPUs by request, at most `MAX_ITEMS` kinds."""
+    """Return the `MAX_ITEMS` most frequent GPU pod requests of the running and waiting gangs, with their counts."""
     roles = [role for gang in core.held for role in gang.gang.roles]
     roles += [role for entry in core.queue.waiting.values() for role in entry.gang.roles]
     workload = targets.from_requests((role.request, role.count) for role in roles if role.request.gpus)
@@ -81,6 +79,6 @@ def observed(core: decision_machine.Machine) -> targets.TargetWorkload:
 
 
 def open_gpus(snapshot: snapshots.Snapshot) -> int:
-    """Return the GPUs on open nodes that have not failed."""
+    """Count the healthy GPUs on schedulable nodes."""
     failed = np.bitwise_count(snapshot.failed_gpus).astype(np.int64)
     return int((snapshot.topology.gpus - failed)[snapshot.up].sum())

@@ -1,4 +1,4 @@
-"""The mirror's watches: lists, interruptions, and how old what is known may be."""
+"""Metrics for the mirror's watches: lists, interruptions, and how stale the cache may be."""
 
 import functools
 import time
@@ -14,12 +14,12 @@ from scheduler.service.metrics.gauges import gauge
 
 
 class Watches(registry.Collector):
-    """Counts what watches deliver; `heard` is what the mirror is given.
+    """A Prometheus collector for watch events. The mirror calls `heard` for each event.
 
     Parameters
     ----------
     known : callable
-        The world of this term, None before the first.
+        Returns the current cluster cache, or None before the first sync.
     """
 
     def __init__(self, own: prometheus_client.CollectorRegistry, known: Callable[[], world.World | None]) -> None:
@@ -42,13 +42,13 @@ class Watches(registry.Collector):
         )
         self._changes_of = functools.cache(self._changes.labels)  # finding a label costs more than counting
         self._broken: dict[str, float] = {}
-        for kind in world.KINDS:  # so that a rate is there before the first
+        for kind in world.KINDS:  # create the series, so that rates exist before the first event
             for counter in (self._lists, self._interruptions, self._changes):
                 counter.labels(kind.name)
         own.register(self)
 
     def heard(self, kind: str, event: watch.Event) -> None:
-        """Take note of an event of a watch."""
+        """Count a watch event, and track since when the watch of `kind` has been interrupted."""
         match event:
             case watch.Interrupted():
                 self._interruptions.labels(kind).inc()
@@ -61,7 +61,7 @@ class Watches(registry.Collector):
         self._broken.pop(kind, None)
 
     def began(self) -> None:
-        """A term begins, with watches of its own."""
+        """Clear the recorded interruptions, because a new term starts new watches."""
         self._broken.clear()
 
     def collect(self) -> Iterator[metrics_core.Metric]:

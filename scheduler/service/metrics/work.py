@@ -1,4 +1,4 @@
-"""What a leader does: turns, decisions, the writing of plans, and gangs from their last pod to their binding."""
+"""Metrics for the leader's work: loop iterations, decisions, plan writes, and the start latency of gangs."""
 
 import functools
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ OUTCOMES = {
     effects.Reject: "reject",
     effects.Wait: "wait",
 }
-"""By the weightiest effect first: an event that evicts one gang and starts another counts as an eviction."""
+"""The `outcome` label for each effect, by precedence. An event that evicts one gang and starts another counts as `evict`."""
 
 NOTHING = "nothing"
 
@@ -37,13 +37,13 @@ EVICTIONS = (
     effects.Eviction.MEMBER_LOST,
     effects.Eviction.NOT_BOUND,
 )
-"""Reasons for whole gangs on a cluster. Pods on a failed node or device are evicted by Kubernetes, and Muster replaces them."""
+"""The reasons for which Muster evicts whole gangs. Kubernetes itself evicts pods on a failed node or device."""
 
 STAGES = ("free", "record", "claims", "release", "status", "rollback", "write")
 
 
 class EventCounters(observers.Listener):
-    """Counts the events of the observer."""
+    """Updates Prometheus counters and histograms from the notifications of `observers.Observer`."""
 
     def __init__(self, registry: prometheus_client.CollectorRegistry) -> None:
         self._turns = prometheus_client.Histogram(
@@ -111,7 +111,7 @@ class EventCounters(observers.Listener):
         self._start()
 
     def _start(self) -> None:
-        """Make the series, so that a rate is there before the first event."""
+        """Create all labelled series, so that rates exist before the first event."""
         for outcome in (*OUTCOMES.values(), NOTHING):
             self._decisions.labels(outcome)
         for stage in STAGES:

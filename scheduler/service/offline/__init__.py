@@ -1,1 +1,1 @@
-"""Listed API objects as fleet, gangs and usage, without a control loop or a writer: every namespace counts as managed."""
+"""Derives nodes, gangs and usage from a one-time list of API objects, read-only. Every namespace counts as managed."""

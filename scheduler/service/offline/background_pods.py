@@ -1,7 +1,7 @@
-"""The running pods of DaemonSets and Deployments that have no devices, no disks and no gang.
+"""Background pods: running pods of DaemonSets and Deployments that have no devices, no disks and no gang.
 
-Most pods of a cluster are such. They only take capacity and may be selected by the affinity of others, so they are read in
-part and stay out of the gang index, which halves the time for a large cluster.
+Most pods are of this kind. They matter only for capacity and as targets of affinity, so they are parsed partially and
+left out of the gang index. That halves the time to read a large cluster.
 """
 
 from scheduler.common.apiserver.json_objects import JsonObject
@@ -15,7 +15,10 @@ REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
 def read(item: JsonObject) -> pods.Pod | None:
-    """Return what counts of such a pod; None for any other."""
+    """Parse only the relevant fields of a background pod, or return None if the pod needs full parsing.
+
+    A background pod is a bound DaemonSet or ReplicaSet pod without devices, disks, a gang or required anti-affinity.
+    """
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     if not spec.get("nodeName") or spec.get("resourceClaims") or spec.get("schedulingGroup"):
         return None

@@ -8,12 +8,12 @@ from scheduler.model import node_admission
 from scheduler.service.offline import jobs, listings, usage
 
 ANY_TAINT = node_admission.Admission(tolerations=(node_admission.Toleration(operator="Exists"),))
-"""With it a tainted node is open to the pods that tolerate the taint, even while the cluster has no such pod."""
+"""Tolerates all taints. Registering it keeps tainted nodes usable for tolerating pods, even if no such pod exists yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """A cluster at one moment. Decide on a copy of `Usage.machine`."""
+    """A cluster's nodes, jobs and usage at one moment. Copy `Usage.machine` before sending it events."""
 
     known: world.World
     compiled: fleet.Compiled
@@ -22,17 +22,17 @@ class Cluster:
 
 
 def read(listing: listings.Listing) -> Cluster:
-    """Return the cluster of a listing to which all objects were added, under the default scoring policy."""
+    """Build a `Cluster` from a complete listing, with the default scoring policy."""
     known, policy = listing.known, policies.load(policies.DEFAULT)
     known.look_for(ANY_TAINT)
     with_devices = [pod for pod in known.store["pods"].values() if jobs.asks_for_devices(pod)]
     for nodes in {pod.nodes for pod in with_devices}:
         known.look_for(nodes)
-    # The scheduler finds that out by a dry run, which is a write. One pod without the toleration disproves it.
+    # Infer the ExtendedResourceToleration plugin from the pods. One pod without the toleration disproves it.
     known.adds_tolerations = all(
         pod.nodes.tolerates([(resource, "", "NoSchedule")]) for pod in with_devices for resource, _ in pod.extended
     )
-    while True:  # the fleet keeps only the node labels that were asked for, and reading a job may ask for more
+    while True:  # only node labels in use are compiled, and reading a job may add more
         compiled = known.compile(policy)
         known.fleet_changed = False
         every = tuple(jobs.JobReader(known, compiled).all())

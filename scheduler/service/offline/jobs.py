@@ -26,18 +26,18 @@ KUEUE_GATES = (well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOLOGY_GATE)
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """One stage of a gang that asks for devices, whichever scheduler it is for.
+    """One stage of a gang that requests devices, whichever scheduler it uses.
 
     Attributes
     ----------
     bound, pending : tuple of Pod
-        Its pods with devices as the cluster has them: those with a node, and the others.
+        The listed pods with devices that have a node, and those that don't.
     in_kueue : bool
-        Kueue has not admitted it. It has no pods then, or gated ones.
+        Whether the job awaits admission by Kueue. It then has no pods, or gated pods.
     created : str
-        When its oldest pending pod was created, or its owner while it has no pods.
+        The creation time of the oldest pending pod, or of the owner if there are no pods.
     in_waves : bool
-        It is a Job with more completions than pods at a time, so its pods can't all work together.
+        Whether it is a Job with more completions than parallelism, so that its pods can't all work together.
     """
 
     seen: observed_gangs.ObservedGang
@@ -49,17 +49,16 @@ class Job:
 
     @property
     def key(self) -> str:
-        """Return the name of its gang."""
         return self.seen.identity.key
 
     @property
     def needed(self) -> int:
-        """Return how many of its pods have to run together."""
+        """Return the minimum number of the job's pods that must run together."""
         return self.seen.needed
 
     @property
     def lacks_owner(self) -> bool:
-        """Return whether the object that describes it was not listed, so that its size is unknown."""
+        """Return whether the job's owner object is missing from the listing, so that its size is unknown."""
         return isinstance(self.seen.error, outlines.NotYet) and not self.seen.owner.uid
 
 
@@ -77,7 +76,7 @@ class _ResubmittedView(gang_views.GangView):
 
 
 def asks_for_devices(pod: pods.Pod) -> bool:
-    """Return whether a pod has claims, or asks for accelerators by an extended resource."""
+    """Return whether a pod has ResourceClaims or requests accelerators as extended resources."""
     return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
 
 
@@ -87,7 +86,7 @@ def has_volumes(known: world.World) -> bool:
 
 
 class JobReader:
-    """Reads the jobs of a listing. Ask the world whether its fleet has changed afterwards: a job may need other labels."""
+    """Derives the jobs of a listing. Check `World.fleet_changed` afterwards, because a job may need more node labels."""
 
     def __init__(self, known: world.World, compiled: fleet.Compiled) -> None:
         self._known, self._compiled = known, compiled
@@ -102,7 +101,7 @@ class JobReader:
         )
 
     def all(self) -> Iterator[Job]:
-        """Yield all jobs, but for those that run whole on one node: most do, and they lose nothing."""
+        """Yield all jobs with devices, except the many that run completely on one node and so can't be placed better."""
         with_pods = set()
         for identity in self._known.gangs.identities():
             members = self._known.gangs.members(identity.key)
@@ -116,7 +115,7 @@ class JobReader:
         self._known.fleet_changed |= self._supposed.fleet_changed
 
     def _lacks_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
-        """Return whether a gang has fewer pods than its owner wants, or that is not known."""
+        """Return whether a gang has fewer pods than its owner specifies. This is also True if the size is unknown."""
         try:
             stages = operators.of(identity).outline(identity, members, self._view.objects)
         except ValueError:
@@ -179,7 +178,7 @@ class JobReader:
         for workload in filter(_is_queued, workloads):
             if workload.of_plain_pods or workload_gang.key(workload, self._view) in read:
                 continue
-            with contextlib.suppress(ValueError):  # it asks for no devices, or its pods are placed one by one
+            with contextlib.suppress(ValueError):  # it requests no devices, or its pods are placed one by one
                 seen = workload_gang.of(workload, self._view, self._compiled)
                 created = _created(store["workloads.raw"][workload.namespace, workload.name])
                 yield Job(self._with_any_flavor(seen), in_kueue=True, created=created)
@@ -203,7 +202,7 @@ class JobReader:
                     yield from ((identity, item) for identity in operator.gangs(namespace, name, item))
 
     def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
-        """Return the first stage with devices of an owner without pods; None if there is none."""
+        """Derive from the pod templates of an owner without pods its first stage that requests devices, or None."""
         admitted = pod_defaults.applied(item, self._known.pod_defaults(identity.namespace))
         objects = mirrored_objects.MirroredObjects(
             self._supposed, lambda kind, namespace, name, stored: admitted if stored is item else stored

@@ -27,9 +27,9 @@ class Resource:
     Attributes
     ----------
     versions : tuple of str
-        As in ``apiVersion``, best first.
+        The supported values of ``apiVersion``, most preferred first.
     kinds : tuple of Kind
-        The stores that it fills.
+        The mirror's stores that the resource fills.
     """
 
     group: str
@@ -39,21 +39,21 @@ class Resource:
 
     @property
     def name(self) -> str:
-        """Return the name that kubectl takes."""
+        """Return the resource's name for kubectl, as in ``jobs.batch``."""
         return f"{self.plural}.{self.group}".rstrip(".")
 
     @property
     def store(self) -> str:
-        """Return the name of its first store."""
+        """Return the name of the first mirror store that the resource fills."""
         return self.kinds[0].name
 
     def path(self, version: str) -> str:
-        """Return the path of its collection in one of its `versions`."""
+        """Return the resource's API collection path for one of its `versions`."""
         return self.kinds[0].paths[self.versions.index(version)]
 
 
 def resources() -> tuple[Resource, ...]:
-    """Return what is read, with pods last: the gang of a pod is derived again if its owner comes later."""
+    """Return the API resources to list. Pods come last, because a gang is derived again if its owner arrives later."""
     by_name: dict[tuple[str, str], Resource] = {}
     for kind in sorted(world.watched(), key=lambda kind: kind.name == "pods"):
         if kind.name not in UNUSED:
@@ -86,9 +86,9 @@ class Listing:
         return self._resources.get((api_version.rpartition("/")[0], _plural(kind)))
 
     def add(self, resource: Resource, version: str, items: Iterable[JsonDict]) -> None:
-        """Add objects, which may be changed. Without any, the resource still counts as served.
+        """Load objects into the mirror, possibly mutating them. The resource counts as served even if `items` is empty.
 
-        Objects that can't be read are in `Mirror.unreadable` afterwards.
+        Objects that can't be parsed end up in `Mirror.unreadable`.
         """
         complete = [self._completed(resource, item) for item in items]
         for kind in self._resources[resource.group, resource.plural].kinds:
@@ -103,7 +103,7 @@ class Listing:
         return self._background or pods.read(item)
 
     def _changed(self, change: mirror.Change) -> None:
-        """Index what the mirror has just read; a background pod only for selectors."""
+        """Index a newly loaded object. A background pod is indexed only for label selectors."""
         if (
             change.after is not None
             and change.after is self._background

@@ -1,4 +1,4 @@
-"""Reports to a decision machine what the pods and claims of a listing hold. All count as foreign: none has a plan."""
+"""Loads the usage of a listing's pods and claims into a decision machine. All of it is foreign, since there are no plans."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -11,7 +11,7 @@ from scheduler.snapshot import snapshots
 
 
 class Usage:
-    """A machine that knows what is held, and the names under which it knows that."""
+    """A decision machine loaded with a listed cluster's usage, and the holder names under which that usage is recorded."""
 
     def __init__(self, known: world.World, compiled: fleet.Compiled) -> None:
         self._known, self._foreign = known, foreign_usage.ForeignUsage()
@@ -20,7 +20,7 @@ class Usage:
             self.machine.handle(event, 0.0)
 
     def holders(self, members: Sequence[pods.Pod]) -> list[str]:
-        """Return the machine's names for what some pods hold, without the claims that other pods use too."""
+        """Return the decision machine's holder names for the usage of `members`, except claims shared with other pods."""
         uids, foreign = {pod.uid for pod in members}, self._foreign
         named = (self._known.claim(pod.namespace, ref.claim) for pod in members for ref in pod.claims)
         claims = {claim.uid for claim in named if claim is not None}
@@ -33,7 +33,7 @@ class Usage:
         return sorted((held | {f"pod/{uid}" for uid in uids}) & foreign.reported.keys())
 
     def tainted(self) -> list[str]:
-        """Return the machine's names for the devices that taints keep from pods."""
+        """Return the holder names under which the decision machine blocks tainted devices."""
         return [holder for holder in self._foreign.reported if holder.startswith("taint/")]
 
     def _events(self, compiled: fleet.Compiled) -> Iterator[events.Event]:
@@ -58,7 +58,7 @@ class Usage:
 
 
 def _together(several: Sequence[pods.Pod]) -> snapshots.Grant:
-    """Return what the pods of a node without devices hold, as one grant: the machine takes as long for it as for one pod."""
+    """Sum the requests of a node's pods without devices into one grant, which is as cheap to process as a single pod."""
     resources = Counter[str]()
     for name, amount in (each for pod in several for each in pod.resources):
         resources[name] += amount

@@ -1,1 +1,1 @@
-"""The parts of one replica: election, terms, servers, and what the extender is answered."""
+"""The components of one replica: leader election, terms, HTTP servers, background tasks and the extender's data."""

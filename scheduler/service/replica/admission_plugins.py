@@ -1,7 +1,7 @@
-"""Finds out whether the API server runs the admission plugin ExtendedResourceToleration.
+"""Detects whether the API server runs the admission plugin ExtendedResourceToleration.
 
-No API object says so, and a dry run of a pod would need the permission to create pods. But the server's metrics name
-each plugin that has seen a request, and this one sees every write, such as the renewal of a Lease.
+No API object shows this, and a dry run of a pod would need permission to create pods. But the server's metrics name
+every plugin that has seen a request, and this plugin sees every write, including Lease renewals.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 
 async def is_enabled(api: client.Client, plugin: str) -> bool:
-    """Return whether the API server runs an admission plugin. Only the first of its many metrics are read.
+    """Return whether the API server's metrics list an admission plugin. Reading stops after the relevant metric.
 
     Raises
     ------
@@ -40,7 +40,7 @@ async def is_enabled(api: client.Client, plugin: str) -> bool:
 
 
 async def update(api: client.Client, known: world.World) -> None:
-    """Record whether pods get tolerations for their extended resources; without an answer, what was known stays."""
+    """Record in the cache whether the API server adds tolerations for extended resources. On errors, keep the old value."""
     try:
         enabled = await is_enabled(api, PLUGIN)
     except errors.FAILED as error:
@@ -56,7 +56,7 @@ async def update(api: client.Client, known: world.World) -> None:
 
 
 async def follow(api: client.Client, known: world.World) -> None:
-    """Update for ever: a term can outlast a change of the control plane."""
+    """Repeat `update` every `REFRESH_S` until cancelled, because the control plane may be reconfigured."""
     while True:
         await asyncio.sleep(REFRESH_S)
         await update(api, known)

@@ -1,4 +1,4 @@
-"""Where the certificates of a replica's servers come from."""
+"""Provides the TLS certificates for a replica's servers."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ FIELDS = ("client_ca", "tls_certificate", "tls_key")
 
 @contextlib.asynccontextmanager
 async def supplied(config: Config, api: client.Client) -> AsyncIterator[Config]:
-    """Yield the settings with files of certificates, which are kept valid meanwhile.
+    """Yield the config with the paths of certificates from `tls_secret`, and renew them while the context is open.
 
-    Without `tls_secret` these are the settings as they are.
+    Without `tls_secret`, the config is yielded unchanged.
     """
     if not config.tls_secret:
         yield config

@@ -1,4 +1,4 @@
-"""Templates of the claims that stand for extended resources, made by the leader before or when pods name them."""
+"""Creates the ResourceClaimTemplates that replace extended resources, in advance or when a pod refers to one."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from scheduler.objects import extended_claims, pods
 RETRY_S = 0.5
 
 USUAL = (1, 2, 4, 8)
-"""Numbers of GPUs that most pods ask for; of MIG partitions it is one."""
+"""The common GPU counts, whose templates are created in advance. For MIG partitions, only a count of 1 is."""
 
 NO_RIGHT = "cannot create resource"
-"""How the API server says that RBAC forbids it; a quota or a namespace that ends gives status 403 too."""
+"""The text that identifies an RBAC denial. An exceeded quota or a terminating namespace also gives status 403."""
 
 GRANT = "an administrator has to apply deploy/scheduler/extended-resources.yaml"
 
@@ -24,16 +24,16 @@ log = structlog.get_logger()
 
 
 async def supply(api: client.Client, known: world.World) -> None:
-    """Make templates for ever. They stay: pods that are made anew need them again, and they cost nothing."""
+    """Create claim templates as needed until cancelled. They are never deleted, because recreated pods need them again."""
     async with asyncio.TaskGroup() as group:
         group.create_task(_supply_named(api, known))
         group.create_task(_supply_usual(api, known))
 
 
 async def _supply_usual(api: client.Client, known: world.World) -> None:
-    """Make the usual templates in each managed namespace: the claim controller warns a pod whose template is not there yet.
+    """Create the common templates in each managed namespace, so that pods get no warning about a missing template.
 
-    Each is tried once, since a pod that needs it has it made anyway.
+    Each is tried only once, because `_supply_named` creates it anyway when a pod needs it.
     """
     usual = {
         extended_claims.template_name(count, device_class)
@@ -57,7 +57,7 @@ async def _supply_usual(api: client.Client, known: world.World) -> None:
 
 
 async def _supply_named(api: client.Client, known: world.World) -> None:
-    """Make the templates that pods name and that are not there."""
+    """Create the missing claim templates that pods refer to, with retries, until cancelled."""
     named: asyncio.Queue[tuple[str, str]] = asyncio.Queue()
 
     def look(pod: pods.Pod) -> None:
@@ -68,7 +68,7 @@ async def _supply_named(api: client.Client, known: world.World) -> None:
         if change.kind == "pods" and change.before is None:
             look(change.after)
         elif change.kind == "templates" and change.after is None:
-            for pod in known.store["pods"].values():  # a user has deleted what pods may still wait for
+            for pod in known.store["pods"].values():  # pods may still need the deleted template
                 look(pod)
 
     known.listeners.append(changed)
@@ -82,7 +82,7 @@ async def _supply_named(api: client.Client, known: world.World) -> None:
 
 
 async def _made(api: client.Client, known: world.World, namespace: str, name: str) -> bool:
-    """Make a template; return whether it is there now, or can't be because its namespace is gone."""
+    """Create a claim template. Return True if it now exists or its namespace is gone, and False if the request failed."""
     path = paths.of(paths.RESOURCE, "resourceclaimtemplates", namespace)
     try:
         await api.create(path, extended_claims.template(name) or {})

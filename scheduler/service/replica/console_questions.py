@@ -1,4 +1,4 @@
-"""What the console asks, beside the questions of `kubectl muster`."""
+"""The API endpoints that the web console needs in addition to those of `kubectl muster`."""
 
 import asyncio
 import time
@@ -16,7 +16,7 @@ from scheduler.service.replica import memory_uses
 from scheduler.web import explain_routes
 
 FRESH_S, FRESH_STANDBY_S = 1.0, 10.0
-"""For so long an overview is news; a replica that stands by has to recognise every gang for one."""
+"""How long the leader and a standby cache an overview. A standby has to derive every gang to build one."""
 
 MANY = 1000
 
@@ -29,14 +29,14 @@ NAME = explain_routes.Parameter("name", "Name of the gang, or of its owner.")
 
 @dataclass(slots=True, eq=False)
 class Console:
-    """Answers for one replica.
+    """Serves the web console's endpoints on one replica.
 
     Parameters
     ----------
     explainer : callable
-        Returns who answers a question now, or raises `NotSynced`.
+        Returns the `Explain` for a request, or raises `NotSynced`.
     run : callable
-        Runs a costly job off the loop.
+        Runs an expensive job off the event loop.
     """
 
     explainer: Callable[[explain_routes.ExplainRequest], explain_gangs.Explain]
@@ -48,7 +48,7 @@ class Console:
     _overviews: dict[tuple[object, ...], tuple[float, console_types.Overview]] = field(default_factory=dict)
 
     def questions(self) -> tuple[explain_routes.Question, ...]:
-        """Return what the console asks."""
+        """Return the definitions of the console's endpoints."""
         return (
             explain_routes.Question(
                 "/explain/map",
@@ -99,7 +99,7 @@ class Console:
         return node_devices.memory(self.explainer(asked), use.used_mib, use.problem)
 
     async def _overview(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        """Answer many who look on at the same time from one look at the cluster."""
+        """Return the cluster overview, cached briefly so that concurrent viewers share one computation."""
         explainer, most = self.explainer(asked), asked.numbers["limit"]
         self._read_log(explainer.loop)
         await asked.readable.learn({key.partition("/")[0] for _, key in self._recorded})
@@ -111,7 +111,7 @@ class Console:
         return self._overviews[key][1]
 
     def _read_log(self, loop: loop_views.LoopView) -> None:
-        """Look once, beside the loop, which gangs ended under earlier leaders."""
+        """Start a one-time background read of the decision log for the gangs that ended under previous leaders."""
         if self._reading is None and isinstance(loop.journal, journals.Journal):
             self._reading = asyncio.create_task(self._read(loop.journal.folder), name="decision log")
 

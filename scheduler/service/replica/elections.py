@@ -12,10 +12,10 @@ from scheduler.common.apiserver import side_threads
 from scheduler.writer import fenced_client, lease
 
 RunTerm = Callable[[int, Callable[[], bool]], Coroutine[Any, Any, None]]
-"""Follows the cluster until cancelled; in a term above 0 it plans, and writes while the second argument says so."""
+"""Runs one term until cancelled. A positive term number means leading, with writes only while the callback returns True."""
 
 STUCK_S = 60.0
-"""A leader whose event loop stands still for so long renews no more; the liveness probe has the same patience."""
+"""A leader stops renewing its Lease when its event loop is blocked this long. The liveness probe has the same timeout."""
 
 log = structlog.get_logger()
 
@@ -45,7 +45,7 @@ class ThreadedLease:
         return await self.thread.run(self.own.latest(term))
 
     async def keep(self) -> None:
-        """Renew for as long as the caller's event loop moves."""
+        """Keep renewing the Lease as long as the caller's event loop stays responsive."""
         self._awake_at = self.own.clock()
         showing = asyncio.create_task(self._show_life())
         try:
@@ -83,20 +83,20 @@ Candidate = lease.Lease | ThreadedLease
 
 
 async def take_part(candidate: Candidate, run: RunTerm) -> None:
-    """Run one term after the other until cancelled."""
+    """Take part in leader election, alternating between standby and leader, until cancelled."""
     while True:
         number = await _stand_by(candidate, run)
         await _lead(candidate, run, number)
 
 
 async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
-    """Answer as a replica that does not lead, until this one does; return the number of its term."""
+    """Run as a standby until this replica acquires the Lease, and return the new term number."""
     standing = asyncio.create_task(run(0, fenced_client.always), name="standby")
     acquiring = asyncio.create_task(candidate.acquire(), name="election")
     try:
         done, _ = await asyncio.wait((standing, acquiring), return_when=asyncio.FIRST_COMPLETED)
         for task in done:
-            task.result()  # a standby that failed would answer from what it once knew
+            task.result()  # a failed standby would serve stale data
         return acquiring.result()
     finally:
         await _stop(acquiring)
@@ -121,7 +121,7 @@ async def _lead(candidate: Candidate, run: RunTerm, number: int) -> None:
 
 
 def _causes(error: BaseException) -> Iterator[str]:
-    """Yield what is said in a group of errors, and in the groups inside it."""
+    """Yield the messages of all exceptions in a possibly nested exception group."""
     if isinstance(error, BaseExceptionGroup):
         for part in error.exceptions:
             yield from _causes(part)

@@ -1,4 +1,4 @@
-"""What the extender answers from: the machine's snapshot, the plans, and what each pod asks of our devices."""
+"""Supplies the scheduler extender with the decision machine's snapshot, the plans, and the pods' device requests."""
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -13,17 +13,17 @@ from scheduler.web.pod_rules import extended_requests
 from scheduler.workloads import outlines
 
 REMEMBERED = 100_000
-"""Pods whose requests are kept."""
+"""The maximum number of cached pod requests."""
 
 
 @dataclass(slots=True, eq=False)
 class ExtenderAnswers:
-    """The answers of one replica, made anew for each term and fleet.
+    """Provides the extender's `Answers` object, and rebuilds it when the term or the topology changes.
 
     Parameters
     ----------
     loop : callable
-        The control loop of the last term that was synced, None before the first.
+        Returns the control loop of the latest synced term, or None before the first sync.
     """
 
     loop: Callable[[], control_loop.ControlLoop | None]
@@ -31,7 +31,7 @@ class ExtenderAnswers:
     _requests: dict[str, requests.PodRequest | None] = field(default_factory=dict)
 
     def current(self) -> answers.Answers | None:
-        """Return the answers of now."""
+        """Return the extender's `Answers` for the current snapshot, or None before the first sync."""
         loop = self.loop()
         if loop is None:
             return None
@@ -50,11 +50,14 @@ class ExtenderAnswers:
         return self._answers
 
     def reset(self) -> None:
-        """Forget the last term."""
+        """Discard the cached `Answers` of the previous term."""
         self._answers = None
 
     def requested(self, pod: extender_messages.Pod) -> requests.PodRequest | None:
-        """Return what a pod asks of our devices; None for nothing, and for a pod that the mirror does not know as it is."""
+        """Return a pod's request for Muster's devices, or None if it has none or the mirror's copy is stale.
+
+        For a pod that is not in the mirror, the request is read from its containers' ``nvidia.com/gpu``.
+        """
         uid = pod.metadata.uid
         if uid in self._requests:
             return self._requests[uid]
@@ -63,7 +66,7 @@ class ExtenderAnswers:
         if loop is None or known is None or known.uid != uid:
             return extended_requests.from_containers(pod, "nvidia.com/gpu")
         if known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
-            return None  # kube-scheduler knows better: a leader has released the pod, and its pin names the node
+            return None  # the mirror is stale: a leader has ungated the pod and pinned it to its node
         try:
             request = loop.view.offered(known, loop.compiled)
         except outlines.NotYet:
@@ -78,7 +81,7 @@ class ExtenderAnswers:
         return request
 
     def changed(self, known: world.World, change: mirror.Change) -> None:
-        """Forget what pods asked for if a change may make it something else."""
+        """Invalidate the cached pod requests that a change in the mirror may affect."""
         last = change.after if change.after is not None else change.before
         match change.kind:
             case "classes" | "templates":
@@ -92,7 +95,7 @@ class ExtenderAnswers:
 
 @dataclass(frozen=True, slots=True)
 class PlannedNodes(Mapping[str, str]):
-    """Node by UID of every pod that has a plan, here or by the claims and the pin that a leader gave it."""
+    """Maps pod UIDs to planned nodes, from this replica's plans or from the pin and allocation that a leader wrote."""
 
     loop: control_loop.ControlLoop
 

@@ -1,7 +1,8 @@
-"""A process of its own that looks into the future for the leader, so that the control loop never waits for it.
+"""A subprocess that forecasts start times for the leader, so that forecasts never block the control loop.
 
-It gets a copy of the machine and returns when the gangs that wait are expected to start. The fleet is sent only when it has
-changed, and without the machines that the process has already: at 5,000 nodes these are most of a copy.
+It receives a copy of the decision machine and returns the expected start times of the waiting gangs. The topology is
+sent only when it has changed, and without the nodes that the subprocess already has. At 5,000 nodes, these are most of
+a copy.
 """
 
 import asyncio
@@ -24,39 +25,34 @@ from scheduler.model import nodes
 from scheduler.snapshot import topologies
 
 NICENESS = 10
-"""The control loop goes first."""
+"""The subprocess's nice value, which gives the control loop priority."""
 
 LONGEST_S = 30.0
-"""No further future is begun after this time."""
+"""The time budget of a forecast. No further simulation starts after it."""
 
 START = "from scheduler.service.replica import forecast_workers; forecast_workers.main()"
-"""Imported, not run as a script: messages name functions of this module."""
+"""The subprocess's command. It imports this module instead of running it, because pickles refer to its functions."""
 
 HEAD = 8
-"""Bytes that say how long a message is."""
+"""The size in bytes of a message's length prefix."""
 
 Expectations = Mapping[str, start_times.Expected]
 
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """The process, as the leader sees it; it is started by the first question."""
+    """The leader's handle on the forecast subprocess, which starts with the first request."""
 
     _process: asyncio.subprocess.Process | None = None
     _sent: topologies.Topology | None = None
 
     async def ask(self, machine: decision_machine.Machine, past: past_gangs.PastGangs) -> Expectations:
-        """Return when the gangs that wait are expected to start.
-
-        Parameters
-        ----------
-        machine : Machine
-            A copy.
+        """Have the subprocess forecast the start times of the waiting gangs. `machine` must be a copy.
 
         Raises
         ------
         EOFError, OSError
-            The process has ended; the next question starts another.
+            The subprocess has exited. The next call starts a new one.
         """
         if self._process is None:
             command = (sys.executable, "-P", "-c", START)
@@ -78,7 +74,7 @@ class Worker:
         return answer
 
     async def close(self) -> None:
-        """End the process. It is forgotten only once it has ended: the next call goes on where this one is cancelled."""
+        """Kill the subprocess and wait for it. If this call is cancelled, the next call resumes the wait."""
         self._sent = None
         if self._process is not None:
             with contextlib.suppress(ProcessLookupError):
@@ -89,7 +85,7 @@ class Worker:
 
 @dataclass(slots=True)
 class Fleet:
-    """The fleet that this process was sent last."""
+    """Holds the topology that the subprocess received last."""
 
     topology: topologies.Topology | None = None
 
@@ -98,18 +94,21 @@ SENT = Fleet()
 
 
 def sent() -> topologies.Topology | None:
-    """Return the fleet that stands for all fleets in a message."""
+    """Return the last received topology. Unpickling calls this for every topology reference in a message."""
     return SENT.topology
 
 
 def sent_machine(row: int) -> nodes.NodeTopology:
-    """Return a machine of the fleet that this process was sent last."""
+    """Return a node of the last received topology. Unpickling calls this for unchanged nodes."""
     assert SENT.topology is not None
     return SENT.topology.nodes[row]
 
 
 def _written(message: Any, before: topologies.Topology | None = None) -> bytes:
-    """Write a message. In a fleet the machines of the one `before` are only named; in all others the whole fleet is."""
+    """Pickle a message, replacing data that the receiver already has with references.
+
+    In a topology, that is the nodes unchanged since `before`. In any other message, it is the whole topology.
+    """
     written = io.BytesIO()
     pickler = pickle.Pickler(written, pickle.HIGHEST_PROTOCOL)
     if not isinstance(message, topologies.Topology):
@@ -132,7 +131,7 @@ def _machine(before: topologies.Topology, machine: nodes.NodeTopology) -> Any:
 
 
 def _read(stream: BinaryIO) -> Any:
-    """Return the next message; the process ends with the one that sends them."""
+    """Read the next length-prefixed pickle, and exit the process at the end of the stream."""
     head = stream.read(HEAD)
     if len(head) < HEAD:
         raise SystemExit
@@ -140,7 +139,7 @@ def _read(stream: BinaryIO) -> Any:
 
 
 def main() -> None:
-    """Answer questions until the other end closes."""
+    """Serve forecast requests on stdin and stdout until the parent closes the pipe."""
     os.nice(NICENESS)
     questions, answers = sys.stdin.buffer, sys.stdout.buffer
     while True:
@@ -148,12 +147,12 @@ def main() -> None:
         content = _written(looked(*_read(questions)))
         answers.write(len(content).to_bytes(HEAD) + content)
         answers.flush()
-        heap.settle()  # nobody waits for this process now, and its futures are all garbage
+        heap.settle()  # the process is idle now, and its simulations are garbage
         heap.trim()
 
 
 def looked(machine: decision_machine.Machine, past: past_gangs.PastGangs) -> Expectations:
-    """Look into as many futures as there is time for, and at least one."""
+    """Estimate start times from up to `start_times.FUTURES` simulations: as many as fit in `LONGEST_S`, and at least one."""
     end = time.monotonic() + LONGEST_S
     looks: list[Mapping[str, float]] = []
     while len(looks) < start_times.FUTURES and (not looks or time.monotonic() < end):

@@ -1,4 +1,4 @@
-"""Says of every gang that waits when it is expected to start, beside the control loop."""
+"""Forecasts and reports the start time of each waiting gang, in a task alongside the control loop."""
 
 import asyncio
 import math
@@ -18,39 +18,39 @@ from scheduler.workloads import replacements, well_known
 from scheduler.writer import devices_free, observers
 
 REST_S = 15.0
-"""Between two looks whether a forecast is needed, and so before the first of a gang: most start sooner."""
+"""The interval between checks for an outdated forecast. It also delays a gang's first forecast, but most start sooner."""
 
 IDLE_SHARE = 0.02
-"""Of a core, for forecasts that only the time has outdated. In a long queue some gang is late in every moment."""
+"""The fraction of a core for renewing forecasts that only time has outdated. In a long queue, some gang is always late."""
 
 ROUTINE = (events.Occupied, events.Vacated, events.Ending, events.Tick, events.QueueAged)
-"""Come all day with pods that have no GPUs. Without effects they count only through the GPUs that are free, or soon will be."""
+"""Frequent events, as from pods without GPUs. Unless they have effects, they matter only if they change the free GPUs."""
 
 QUIET_S = 600.0
-"""Between two Events about the start of a gang; its status has each change at once."""
+"""The minimum interval between Events about a gang's expected start. Its status is updated at once."""
 
 SLOW_S = 120.0
-"""A forecast that takes longer is given up."""
+"""The timeout for one forecast."""
 
 log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
 class Forecasts(observers.Listener):
-    """The forecasts of one term.
+    """Keeps the start time forecasts of waiting gangs up to date during one leadership term.
 
     Attributes
     ----------
     _said : dict of gang to Expected or None
-        What its status has; None where that is of an earlier leader.
+        The forecast in each gang's status, or None if a previous leader wrote it.
     _recorded : dict of gang to (Expected or None, float)
-        What its last Event has, and when that was; None once that is taken back.
+        The forecast in each gang's last Event (None once withdrawn), and the time of that Event.
     _news : int
         Counts the events that outdate a forecast at once.
     _inputs : object
-        What the last forecast rested on.
+        The inputs of the last forecast.
     _expires, _affordable_at : float
-        When the time alone outdates it, and from when `IDLE_SHARE` allows another for that reason.
+        When time alone outdates the forecast, and when `IDLE_SHARE` allows renewing it for that reason.
     """
 
     loop: control_loop.ControlLoop
@@ -71,11 +71,11 @@ class Forecasts(observers.Listener):
         self.past.adopt(self.loop.machine.held, now)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
-        """Learn which gangs come, for how long they run, and whether they start when it was said."""
+        """Record arrivals, run times and forecast accuracy from a decision, and note whether it outdates the forecast."""
         self.past.decided(event, follows, self.loop.machine.now)
         self.earlier.decided(event, follows, self.loop.machine.now)
         if not follows and isinstance(event, events.GangChanged):
-            return  # each look at a gang sends one; `_present_inputs` has what gangs request
+            return  # every reconciliation sends this; `_present_inputs` covers the gangs' requests
         if follows or not isinstance(event, ROUTINE):
             self._news += 1
         else:  # the CPU and memory that such pods take may matter in the end
@@ -85,7 +85,7 @@ class Forecasts(observers.Listener):
         """Forecast until cancelled."""
         self._said = dict.fromkeys(self.loop.executor.writer.records.forecast)
         observer = self.loop.executor.observer
-        observer.listeners += (self,)  # only now: what waited when this term began did not come just then
+        observer.listeners += (self,)  # only now, so that the inherited queue does not count as arrivals
         try:
             while True:
                 await asyncio.sleep(REST_S)
@@ -95,18 +95,18 @@ class Forecasts(observers.Listener):
             await self.worker.close()
 
     async def renew_if_outdated(self) -> None:
-        """Forecast if something has changed, or a gang has not started by its median."""
+        """Forecast again if the inputs have changed, or if a gang has missed its median expected start time."""
         inputs, began = self._present_inputs(), self.loop.clock()
         if inputs == self._inputs and began < max(self._expires, self._affordable_at):
             self._write_news()  # an Event may have waited for `QUIET_S`
             return
-        self._inputs, self._expires = inputs, math.inf  # now: what changes during the forecast needs another
+        self._inputs, self._expires = inputs, math.inf  # set first, so that changes during the forecast cause another
         await self.renew()
         self._expires = min((self._expires, *(start.median for start in self.loop.expected.values())))
         self._affordable_at = began + (self.loop.clock() - began) / IDLE_SHARE
 
     def _present_inputs(self) -> object:
-        """Return a value that changes with what a forecast rests on, but for the time."""
+        """Return a value that changes whenever an input of the forecast other than the time changes."""
         machine = self.loop.machine
         if not machine.queue.waiting:
             return ()
@@ -120,7 +120,7 @@ class Forecasts(observers.Listener):
         return self._news, free, waiting, running, frozenset(self._ending()), frozenset(leaving)
 
     async def renew(self) -> None:
-        """Forecast once."""
+        """Compute one forecast in the subprocess and publish the start times that have changed."""
         machine = self.loop.machine
         ending = self._ending() if machine.queue.waiting else {}
         if not forecast_grounds.founded(machine, machine.queue.waiting, ending):
@@ -142,7 +142,7 @@ class Forecasts(observers.Listener):
         self._write_news()
 
     def _still_waits(self, name: str, number: int | None) -> bool:
-        """Return whether a gang waits for room as it did when a forecast began: it may have run since, or lost its nodes."""
+        """Return whether a gang still waits for capacity as queue entry `number`. It may have run since, or lost its nodes."""
         entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
         if entry is None or entry.number != number:
             return False
@@ -150,9 +150,9 @@ class Forecasts(observers.Listener):
         return not (gang and gang.left) and not (refusal and causes.TOO_FEW_NODES in refusal.causes)
 
     def _ending(self) -> dict[str, float]:
-        """Return in how many seconds gangs are gone whose pods are all being deleted and do not come back.
+        """Map each gang that is terminating for good to the seconds until its pods are gone.
 
-        Infinite for services: the jobs of their tenant, which end, say nothing of them.
+        Running services map to infinity, because the run times of their tenant's batch jobs don't apply to them.
         """
         ending = {}
         for name, gang in self.loop.tracked.items():
@@ -168,7 +168,7 @@ class Forecasts(observers.Listener):
         return ending
 
     def _leaving(self) -> dict[str, float]:
-        """Return in how many seconds holders are gone that are no gangs and are being deleted; not those that are overdue."""
+        """Map each terminating holder of foreign usage to the seconds until it is gone, omitting overdue ones."""
         foreign, leaving = self.loop.foreign, {}
         for holder in foreign.ending:
             users = filter(None, map(self.loop.known.pod_of, foreign.users_of(holder)))
@@ -177,14 +177,14 @@ class Forecasts(observers.Listener):
         return leaving
 
     def _withdraw(self, name: str) -> None:
-        """Take back what was said of a gang that has not started; it may have left the queue, for lack of a pod say."""
+        """Withdraw the published forecast of a gang that has not started, as when it was dequeued for a missing pod."""
         gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
         if gang is not None and name not in self.loop.machine.held:
             self._recorded[name] = None, recorded_at
             self.loop.executor.say_unexpected(gang, quiet=recorded is None)
 
     def _write_news(self) -> None:
-        """Write down which gangs are expected at another time than was written, or not any more."""
+        """Publish significantly changed forecasts in statuses and Events, and withdraw those that no longer apply."""
         now, expected = self.loop.clock(), self.loop.expected
         for name in self._said.keys() - expected.keys():
             del self._said[name]
@@ -203,11 +203,11 @@ class Forecasts(observers.Listener):
 
 
 def _gone_in_s(members: Iterable[pods.Pod]) -> float:
-    """Return in how many seconds some pods are all gone; 0 where one is not being deleted, or all are overdue."""
+    """Return the seconds until all `members` have terminated, or 0 if one is not terminating or all are overdue."""
     left_s = max(map(devices_free.left_s, members), default=0.0)
     return left_s if 0 < left_s < math.inf else 0.0
 
 
 def _is_news(start: start_times.Expected, said: start_times.Expected | None, now: float) -> bool:
-    """Return whether a gang is now expected at a time that was said to be unlikely, or the median that was said is over."""
+    """Return whether to publish a forecast: there is no earlier one, its median has passed, or `start` is outside its range."""
     return said is None or said.median < now or not said.earliest <= start.median <= said.latest

@@ -1,4 +1,4 @@
-"""Keeps one GangPlacement for each gang: people delete records, Kubernetes those of owners that go, and writes get lost."""
+"""Ensures that each gang has exactly one GangPlacement, despite deletions by users, garbage collection and lost writes."""
 
 import asyncio
 import math
@@ -16,13 +16,13 @@ from scheduler.service.loop import control_loop
 from scheduler.writer import fenced_client, gang_statuses, plan_writer, recovery
 
 LOOK_S = 60.0
-"""Records are counted so often. A watch would send the leader each of its own writes back, plans of a megabyte too."""
+"""The interval for counting GangPlacements. A watch would echo all the leader's writes, including megabyte-sized plans."""
 
 PER_SECOND = 20
-"""Records that the lists may cost on average: where there are thousands, the pauses are longer."""
+"""The maximum average number of GangPlacements listed per second. With thousands of them, the interval grows."""
 
 RELIST_S = 600.0
-"""While gangs come and go, records are listed so often even if their number is right: a lost one may hide a left-over one."""
+"""The interval for a full list while gangs change, even if the count is right. A lost object may offset an orphaned one."""
 
 RECORDS = paths.of(names.API_VERSION, names.PLURAL)
 FAILED = (*errors.FAILED, fenced_client.Fenced, fenced_client.Refused)
@@ -31,7 +31,7 @@ log = structlog.get_logger()
 
 
 async def keep(loop: control_loop.ControlLoop) -> None:
-    """Delete the records of gangs that are gone and write those that are missing, until cancelled."""
+    """Periodically delete orphaned GangPlacements and recreate missing ones, until cancelled."""
     writer = loop.executor.writer
     known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declined)
     there, relist_at = set[str](), -math.inf
@@ -55,14 +55,14 @@ async def restore(
     tracked: Mapping[str, tracked_gangs.TrackedGang],
     listed: list[JsonDict] | None = None,
 ) -> None:
-    """Write the records that gangs lack.
+    """Recreate the missing GangPlacements of tracked gangs.
 
     Parameters
     ----------
     tracked : mapping
-        The gangs that have pods, by key, as of any moment from now on.
+        A live view of the tracked gangs by key.
     listed : list, optional
-        All records, if they were just listed.
+        All GangPlacements, if the caller has just listed them.
     """
     listed = await _listed(writer) if listed is None else listed
     if listed is None:
@@ -76,7 +76,7 @@ async def restore(
             if lost and gang is not None and tracked.get(key) is gang:
                 await gang_statuses.write_again(writer.records, gang)
         except FAILED as error:
-            # A namespace that is being deleted takes none, and must not keep the others from theirs.
+            # A terminating namespace rejects the write, which must not block the other gangs.
             log.warning("lost record not written", gang=key, problem=f"{type(error).__name__}: {error}")
 
 
@@ -85,7 +85,7 @@ def _keys(listed: list[JsonDict]) -> set[str]:
 
 
 async def _count(writer: plan_writer.PlanWriter) -> int | None:
-    """Return how many records there are, from a page of one; None if the API server does not say."""
+    """Count the GangPlacements by listing with a limit of 1. Return None if the API server gives no count."""
     try:
         page = await writer.fenced.get(RECORDS, limit="1")
     except FAILED:
@@ -96,7 +96,7 @@ async def _count(writer: plan_writer.PlanWriter) -> int | None:
 
 
 async def _listed(writer: plan_writer.PlanWriter) -> list[JsonDict] | None:
-    """Return the metadata of all records, None if they can't be listed now."""
+    """Return the metadata of all GangPlacements, or None if the list fails."""
     try:
         return await writer.fenced.projected(RECORDS, lambda item: {"metadata": item["metadata"]})
     except FAILED as error:

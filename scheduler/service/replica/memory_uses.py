@@ -10,10 +10,10 @@ import msgspec
 import structlog
 
 QUERY = 'max by (UUID) (DCGM_FI_DEV_FB_USED{GPU_I_ID=""})'
-"""MiB. A GPU has a series for each pod that shares it, and one for each MIG device."""
+"""The PromQL query for each GPU's used memory in MiB. A GPU has a series for each pod that shares it and each MIG device."""
 
 KEPT_S = 15.0
-"""However many look on, Prometheus is not asked more often."""
+"""How long a query result is cached, regardless of the number of viewers."""
 
 TIMEOUT_S = 10.0
 
@@ -21,27 +21,27 @@ log = structlog.get_logger()
 
 
 class Sample(msgspec.Struct):
-    """A series of an answer with its time and value."""
+    """One series of a Prometheus query result, with its timestamp and value."""
 
     metric: dict[str, str]
     value: tuple[float, str]
 
 
 class Vector(msgspec.Struct):
-    """The samples of an answer."""
+    """The instant vector in a Prometheus query response."""
 
     result: list[Sample]
 
 
 class Response(msgspec.Struct):
-    """What Prometheus answers."""
+    """The response to a Prometheus instant query."""
 
     data: Vector
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryUse:
-    """MiB in use by the UUIDs of GPUs; `problem` says why nothing is known, "" where something is."""
+    """The used memory in MiB by GPU UUID. If there is no data, `problem` gives the reason."""
 
     used_mib: Mapping[str, int] = field(default_factory=dict)
     problem: str = ""
@@ -49,20 +49,14 @@ class MemoryUse:
 
 @dataclass(slots=True, eq=False)
 class MemoryUses:
-    """Asks Prometheus.
-
-    Parameters
-    ----------
-    url : str
-        Its address; "" for none.
-    """
+    """Queries and caches GPU memory usage from the Prometheus server at `url`, which is empty if none is configured."""
 
     url: str = ""
     _kept: tuple[float, MemoryUse] = (0.0, MemoryUse())
     _asking: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def latest(self) -> MemoryUse:
-        """Return what is known now."""
+        """Return the GPU memory usage, querying Prometheus if the cached result has expired."""
         if not self.url:
             return MemoryUse(problem="the scheduler has no address for Prometheus; set --prometheus")
         async with self._asking:

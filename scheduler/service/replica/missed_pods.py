@@ -19,10 +19,10 @@ from scheduler.objects import pods
 from scheduler.workloads import replacements
 
 LOOK_S = 2.0
-"""Between two looks while such pods may exist. The pods of one controller come within that time, and count together."""
+"""The polling interval while pods may have missed the webhook. It also batches the pods of one controller."""
 
 PAUSES = backoffs.Backoff(10.0, 600.0)
-"""Between evictions for one controller. They grow while its pods go on missing: one API server of several may be cut off."""
+"""The back-off between evictions for one controller. Its pods may keep missing the webhook if one API server is cut off."""
 
 log = structlog.get_logger()
 
@@ -40,14 +40,14 @@ async def webhook_answers(api: client.Client, namespace: str) -> bool:
 
 @dataclass(slots=True, eq=False)
 class MissedPods:
-    """Finds such pods, and passes their evictions to `request`.
+    """Finds pods that missed the admission webhook, and passes their evictions to `request`.
 
     Attributes
     ----------
     _ungated : dict of key to Pod
-        Pods of a controller that wait with extended resources and without the gate.
+        Pending pods that have a controller and extended resources, but not Muster's gate.
     _evictions : dict of UID to (int, float)
-        For each controller, how often its pods were evicted lately, and when last.
+        For each controller, the number of recent evictions and the time of the last.
     """
 
     known: world.World
@@ -57,7 +57,7 @@ class MissedPods:
     _some: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def run(self) -> None:
-        """Replace pods until cancelled."""
+        """Evict pods that missed the webhook whenever it is reachable again, until cancelled."""
         self.known.listeners.append(self._changed)
         for key, pod in self.known.store["pods"].items():
             if pod.extended:
@@ -119,10 +119,10 @@ def _needs_webhook(pod: pods.Pod, known: world.World) -> bool:
 
 
 def _started_by_others(members: Sequence[pods.Pod], known: world.World) -> bool:
-    """Return whether kube-scheduler alone has begun to bind a gang.
+    """Return whether kube-scheduler has begun to bind a gang of which Muster has gated no pod.
 
-    One gated pod would make its running pods Muster's. Pods without devices count too: a LeaderWorkerSet or a JobSet
-    restarts them when another pod is evicted.
+    One gated replacement would make Muster manage the running pods. Pods without devices count too, because a
+    LeaderWorkerSet or JobSet restarts them when another pod is evicted.
     """
     living = [pod for pod in members if not pod.gone]
     return any(pod.node for pod in living) and not any(ownership.is_gated_for_plugin(pod, known) for pod in living)

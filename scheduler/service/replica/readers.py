@@ -1,6 +1,6 @@
-"""Who may read the names of gangs, nodes and tenants: callers to whom the API server gives that right.
+"""Delegates authentication and authorization for the explain API and the metrics to the API server.
 
-The port for webhook and probes asks for no client certificate, so the whole cluster reaches it.
+The port for the webhook and the probes requires no client certificate, so the whole cluster can reach it.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ PATHS: Mapping[Protected, tuple[str, ...]] = {
 }
 
 TOKEN = "X-Muster-Token"
-"""Carries the token of who comes through the API server's proxy, which takes `Authorization` off."""
+"""The header for the bearer token of requests through the API server's proxy, which strips `Authorization`."""
 
 KEPT_S = 30.0
-"""An answer of the API server is asked for again after this time."""
+"""How long the result of a TokenReview or SubjectAccessReview is cached."""
 
 MOST_KEPT = 1024
 MOST_ASKED = 4
-"""Questions to the API server at a time: strangers with wrong tokens must not keep it busy."""
+"""The maximum number of concurrent reviews, so that clients with bad tokens can't overload the API server."""
 
 MOST_NAMESPACES = 256
-"""So many are asked about before somebody counts as one who may read none."""
+"""The maximum number of namespaces checked before concluding that a user may read none."""
 
 LONGEST = 16 * 1024
-"""Characters of a token."""
+"""The maximum length of a token in characters."""
 
 
 REVIEWS = paths.of("authentication.k8s.io/v1", "tokenreviews")
@@ -57,13 +57,13 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class AccessProblem:
-    """Why a client may not read; an error as RFC 9457 has it."""
+    """The reason why a request is refused, as an RFC 9457 problem."""
 
     status: int
     detail: str
 
     def response(self) -> Response:
-        """Return the answer."""
+        """Return the ``application/problem+json`` HTTP response."""
         title = HTTPStatus(self.status).phrase
         body = {"type": "about:blank", "title": title, "status": self.status, "detail": self.detail}
         headers = {"WWW-Authenticate": "Bearer"} if self.status == 401 else {"Retry-After": "1"}
@@ -72,14 +72,14 @@ class AccessProblem:
 
 @dataclass(slots=True, eq=False)
 class Reader:
-    """Somebody whom the API server knows, and the namespaces whose gangs he may read.
+    """An authenticated user, with a cache of the namespaces whose gangs the user may read.
 
     Parameters
     ----------
     user : dict
-        User, groups, uid and extra fields, as a SubjectAccessReview wants them.
+        The user, groups, uid and extra fields for a SubjectAccessReview.
     is_allowed : callable
-        Asks the API server whether somebody may do something.
+        Runs a SubjectAccessReview with the given spec.
     """
 
     user: Mapping[str, Any]
@@ -87,12 +87,12 @@ class Reader:
     _kept: dict[str, tuple[float, bool]] = field(default_factory=dict)
 
     async def readable(self, namespaces: Iterable[str]) -> frozenset[str]:
-        """Return those of some namespaces whose gangs he may list.
+        """Return the `namespaces` in which the user may list GangPlacements.
 
         Raises
         ------
         NotSynced
-            The API server does not say.
+            A review request to the API server failed.
         """
         wanted, now = dict.fromkeys(namespaces), time.monotonic()
         self._kept = {namespace: kept for namespace, kept in self._kept.items() if now < kept[0]}
@@ -108,7 +108,7 @@ class Reader:
         return frozenset(namespace for namespace, answer in (known | new).items() if answer)
 
     async def lists(self, namespace: str) -> bool:
-        """Return whether he may list the gangs of a namespace, "" for all at once."""
+        """Return whether the user may list GangPlacements in a namespace, or cluster-wide if `namespace` is empty."""
         right = {"group": "muster.dev", "resource": "gangplacements", "verb": "list", "namespace": namespace}
         return await self.is_allowed({**self.user, "resourceAttributes": right})
 
@@ -118,15 +118,15 @@ Answer = AccessProblem | Reader | None
 
 @dataclass(slots=True, eq=False)
 class Readers:
-    """Asks the API server who a token belongs to, and what that user may read.
+    """Authenticates bearer tokens and authorizes requests through the API server.
 
-    Who may `get` a path, or list the GangPlacements of all namespaces, sees everything. Who may list those of some
-    namespaces sees their gangs below `/explain`.
+    A user who may `get` the path, or list GangPlacements cluster-wide, sees everything. A user who may list them in
+    some namespaces sees only those namespaces' gangs under `/explain`.
 
     Parameters
     ----------
     namespaces : callable
-        Returns the namespaces of the cluster, those with gangs first.
+        Returns the cluster's namespaces, those with gangs first.
     """
 
     api: client.Client
@@ -136,7 +136,10 @@ class Readers:
     _asking: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MOST_ASKED))
 
     async def problem(self, request: Request) -> AccessProblem | None:
-        """Return why a request is refused, None if it may pass; its scope then has whose gangs may be shown."""
+        """Return why a request is refused, or None.
+
+        For a restricted user, store the namespace filter in the request's scope.
+        """
         path: str = request.scope["path"]
         if not path.startswith(PATHS[self.protected]):
             return None
@@ -158,7 +161,7 @@ class Readers:
         return answer
 
     async def _once(self, question: str, ask: Callable[[], Awaitable[Answer]]) -> Answer:
-        """Return an answer that was just given, or ask."""
+        """Return the cached result for `question`, or call `ask` and cache its result for `KEPT_S`."""
         key = hashlib.sha256(question.encode()).digest()
         until, known = self._kept.get(key, (0.0, None))
         if time.monotonic() < until:
@@ -170,7 +173,7 @@ class Readers:
         return answer
 
     async def _known(self, token: str) -> AccessProblem | Reader:
-        """Return whose token it is."""
+        """Authenticate a token with a TokenReview, and return the user or a 401 problem."""
         review = await self._reviewed(REVIEWS, "authentication.k8s.io/v1", "TokenReview", {"token": token})
         if not review.get("authenticated"):
             return AccessProblem(401, "the API server does not accept this token; it may have expired")
@@ -179,7 +182,7 @@ class Readers:
         return Reader(spec | {"user": user["username"]}, self._is_allowed)
 
     async def _admitted(self, reader: Reader, verb: str, path: str) -> Answer:
-        """Return None for who may see everything, and the reader himself if he may see some namespaces."""
+        """Authorize a request: return None for full access, `reader` for access to some namespaces, or a 403 problem."""
         if await self._is_allowed({**reader.user, "nonResourceAttributes": {"path": path, "verb": verb}}):
             return None
         if path.startswith(PATHS["explain"]):
@@ -195,7 +198,7 @@ class Readers:
         return AccessProblem(403, f"{name} may not {verb} {path}: {remedy}")
 
     async def _reads_any(self, reader: Reader) -> bool:
-        """Return whether somebody may read the gangs of any namespace."""
+        """Return whether the user may read the gangs of at least one namespace."""
         account = reader.user["user"].split(":")
         own = account[2:3] if account[:2] == ["system", "serviceaccount"] else []
         candidates = [*own, *itertools.islice(self.namespaces(), MOST_NAMESPACES)]
@@ -216,20 +219,19 @@ class Readers:
 
 
 def _unchecked(error: Exception) -> str:
-    """Say that the API server gave no answer."""
+    """Log that a review request to the API server failed, and return the message for the client."""
     log.warning("permissions of readers can't be checked", problem=str(error) or type(error).__name__)
     return "the API server did not confirm that this token may read; retry"
 
 
 @dataclass(frozen=True, slots=True)
 class Guard:
-    """Keeps others than readers from an application."""
+    """ASGI middleware that rejects the requests which `readers` does not authorize."""
 
     app: ASGIApp
     readers: Readers
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer a request, or refuse it."""
         if scope["type"] == "http" and (problem := await self.readers.problem(Request(scope))) is not None:
             await problem.response()(scope, receive, send)
             return

@@ -1,7 +1,7 @@
-"""What a leader has learned, in a ConfigMap that comes with the installation: run times, and what tenants have borrowed.
+"""Persists the learned run times and the tenants' past borrowing in a ConfigMap that is part of the installation.
 
-Nothing else depends on it. Without the object, or with another content, a leader begins to learn again. Past use does not
-decay while no replica leads.
+The data is optional. If the ConfigMap is missing or malformed, the leader learns from scratch. Past use does not decay
+while there is no leader.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ KEY = "runs.json"
 PAST_USE_KEY = "past-use.json"
 
 REST_S = 60.0
-"""Between two writes."""
+"""The interval between writes of the ConfigMap."""
 
 Runs = tuple[run_times.KnownRuns, ...]
 PastUse = tuple[fair_shares.PastUse, ...]
@@ -31,7 +31,7 @@ log = structlog.get_logger()
 
 
 async def restore(api: fenced_client.FencedClient, namespace: str) -> tuple[Runs, PastUse]:
-    """Return what the last leader knew."""
+    """Read the previous leader's run times and tenants' past use from the ConfigMap. Unreadable entries come back empty."""
     try:
         data = (await api.get(_path(namespace))).get("data") or {}
     except UNANSWERED as error:
@@ -53,7 +53,7 @@ async def restore(api: fenced_client.FencedClient, namespace: str) -> tuple[Runs
 
 
 async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
-    """Write the entries that have changed, until cancelled."""
+    """Periodically save changed run times and tenants' past use to the ConfigMap, until cancelled."""
     machine = loop.machine
     written = machine.runs.learned, loop.past_use
     while True:

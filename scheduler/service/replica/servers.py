@@ -32,17 +32,17 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """Who answers.
+    """The callbacks and routes through which the HTTP servers reach the scheduler's state.
 
     Attributes
     ----------
     decisions, known : callable
-        What the extender and the webhook go by; None before the first sync.
+        Return the extender's backend and the webhook's cluster cache, or None before the first sync.
     explanations : iterable of Route
     catch_up : callable or None
-        Awaited before each answer of the extender.
+        Awaited before each response of the extender.
     loop : callable
-        The control loop of the term that runs, if any.
+        Returns the running control loop, if any.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
@@ -52,7 +52,7 @@ class Served:
     loop: Callable[[], control_loop.ControlLoop | None] = lambda: None
 
     def documents(self) -> document_review.Present | None:
-        """Return what a document is checked against."""
+        """Return the loop and the active configuration against which the webhook validates muster.dev objects, or None."""
         loop = self.loop()
         return None if loop is None else (loop, loop.documents)
 
@@ -77,10 +77,10 @@ def new(
     registry: prometheus_client.CollectorRegistry,
     tracing: "exporter.Tracing | None",
 ) -> list[uvicorn.Server]:
-    """Return the servers.
+    """Create the replica's HTTP servers: one without TLS, or two with TLS.
 
-    The API server and the kubelet have no client certificate to show. So with TLS what they ask has a port of its own,
-    without the extender, and the extender's port can ask for certificates.
+    The API server and the kubelet present no client certificate. With TLS, the webhook and the probes therefore get a
+    separate port, so that the extender's port can require one.
     """
     metrics = server.Metrics.new(registry)
     traced = () if tracing is None else (tracing.spans.traceparent, tracing.spans.admitted)

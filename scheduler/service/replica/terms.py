@@ -1,4 +1,4 @@
-"""One term of a replica: it reads the cluster or catches up, finishes what its predecessor began, and runs the control loop."""
+"""One term of a replica: it syncs the mirror, recovers the previous leader's unfinished plans, and runs the control loop."""
 
 import asyncio
 import contextlib
@@ -33,11 +33,11 @@ from scheduler.service.replica import (
 from scheduler.writer import devices_free, event_recorder, evictors, fenced_client, observers, plan_writer, recovery
 
 LEFT_OUT_NAMED = 8
-"""Nodes that can't be planned on are named in the log at the start, so many of them."""
+"""The maximum number of unusable nodes that are logged at startup."""
 
 
 PACK_S = 600.0
-"""Between two looks of a standby at whether its packed fleet is outdated; packing 5,000 nodes takes a second."""
+"""The interval at which a standby serializes its fleet again if it has changed. That takes a second for 5,000 nodes."""
 
 LARGEST_SUM = (1, 37)
 """From this release of Kubernetes on, a pod that is resized counts with the largest sum of its containers."""
@@ -47,24 +47,25 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Term:
-    """A term.
+    """One uninterrupted period in which a replica is the leader or a standby.
 
     Parameters
     ----------
     number : int
-        0 for a replica that stands by: it answers the extender and the webhook, and plans and writes nothing.
+        The leader's term number, or 0 for a standby, which serves the extender and the webhook but never plans or
+        writes.
     leads : callable
-        Whether this process still leads; asked before each write.
+        Returns whether this process still leads. It is called before each write.
     log_ended : callable
-        Called when the decision log can't be written any more.
+        Called when the decision log can no longer be written.
     over : Event
-        Set when the term should end, so that a new one begins a new decision log.
+        Set when the term should end, so that the next term starts a new decision log.
     latest : callable
-        Asks whether no leader has come after this one.
+        Checks that no later leader exists.
     mounted : Files, optional
-        The files of documents, as earlier terms of this process have read them.
+        The configuration files, as earlier terms of this process have read them.
     standby : ControlLoop, optional
-        The loop of the term before, in which this replica stood by. This term goes on with its mirror.
+        The loop of the preceding standby term, whose mirror this term reuses.
     """
 
     config: Config
@@ -89,7 +90,7 @@ class Term:
 
     @contextlib.asynccontextmanager
     async def synced(self) -> AsyncIterator[control_loop.ControlLoop]:
-        """Yield the control loop once it knows the cluster; it runs until the body ends."""
+        """Sync with the cluster, start the control loop and yield it. The loop runs until the context exits."""
         await self.documents.mounted.begin(self.api)
         self.known.live.set_paths(self.documents.file(fabric.KIND) or node_domains.Paths())
         writer = plan_writer.PlanWriter(
@@ -116,7 +117,7 @@ class Term:
                 yield loop
 
     async def _caught_up(self) -> mirror.Mirror:
-        """Return the mirror once it has all that was written until now: a standby's catches up, a new one lists."""
+        """Return the mirror once it reflects all writes so far. A standby's mirror catches up, and a new mirror lists."""
         store = self.known.store
         store.invalidate()
         async with _running(store.run(), "mirror"):
@@ -124,12 +125,12 @@ class Term:
         return store
 
     async def _recover(self, writer: plan_writer.PlanWriter) -> None:
-        """Finish what the leader before began.
+        """Complete or roll back the previous leader's unfinished plans.
 
         Raises
         ------
         Fenced
-            Another leads by now, or may: the API server does not answer.
+            Another replica has become the leader, or may have because the API server does not respond.
         """
         try:
             unfinished = await recovery.recover(writer)
@@ -160,7 +161,7 @@ class Term:
             reword=check.reword,
             deadline=check.workloads.kept_until,
         )
-        make = self._journal if self.number else self._machine  # the decisions of a replica that stands by are not kept
+        make = self._journal if self.number else self._machine  # a standby's decisions are not logged
         loop = control_loop.ControlLoop(
             self.known, gang_views.GangView(self.known), self._settings(), make, executor, leads=self.number > 0
         )
@@ -259,7 +260,7 @@ class Term:
         )
 
     def _device_class(self, name: str) -> dict[str, Any] | None:
-        """Return the config of a class as the API has it."""
+        """Return a minimal DeviceClass object with only its `spec.config`, or None if the class does not exist."""
         device_class = self.known.store["classes"].get(("", name))
         return None if device_class is None else {"spec": {"config": list(device_class.config)}}
 
@@ -267,7 +268,7 @@ class Term:
 async def _after_intake(
     loop: control_loop.ControlLoop, job: Callable[[control_loop.ControlLoop], Awaitable[None]]
 ) -> None:
-    """Run a job that would take a gang which the start has postponed for one that has ended, or is new."""
+    """Run `job` once all gangs from startup are reconciled. It would mistake a postponed gang for an ended or new one."""
     await loop.taken_in()
     await job(loop)
 
@@ -285,7 +286,7 @@ async def _forecast(loop: control_loop.ControlLoop) -> None:
 
 @contextlib.asynccontextmanager
 async def _running(job: Any, name: str) -> AsyncIterator[None]:
-    """Run something beside the body; if it fails, so does the body."""
+    """Run the coroutine `job` as a background task while the context is open. Its failure propagates to the caller."""
     async with asyncio.TaskGroup() as group:
         task = group.create_task(job, name=name)
         yield
@@ -293,7 +294,10 @@ async def _running(job: Any, name: str) -> AsyncIterator[None]:
 
 
 async def counts_largest_sum(api: client.Client) -> bool:
-    """Return whether kube-scheduler counts resized pods as from `LARGEST_SUM` on; if unknown, the older way counts no less."""
+    """Return whether the API server is at least version `LARGEST_SUM`, which changes how resized pods are counted.
+
+    On errors, return False, because the older rule never counts less.
+    """
     try:
         version = await api.get("/version")
     except errors.FAILED:

@@ -1,7 +1,7 @@
-"""Traces of gangs from admission to binding, for OpenTelemetry.
+"""OpenTelemetry traces of gangs, from admission to binding.
 
-context      -- W3C trace context, and which trace a gang is in
-spans        -- spans made of the observer's events
-exporter     -- sends the spans of gangs
-startup      -- starts all that where an endpoint is named
+context      -- parses W3C trace context and derives a gang's trace
+spans        -- builds spans from the observer's events
+exporter     -- sends the spans to a collector
+startup      -- enables tracing if an endpoint is configured
 """

@@ -1,7 +1,7 @@
-"""W3C trace context: reading a traceparent, and which trace a gang is in.
+"""W3C trace context: parses a traceparent and derives a gang's trace.
 
-Every replica that sees a pod of a gang comes to the same trace and to the same root span without asking another: both
-are made of the decision id, which all pods of a gang share.
+All replicas compute the same trace ID and root span ID without coordination, because both are derived from the decision
+ID that all pods of a gang share.
 
 References
 ----------
@@ -20,7 +20,7 @@ _FORM = re.compile(r"([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-
 
 @dataclass(frozen=True, slots=True)
 class Parent:
-    """What a traceparent says."""
+    """A parsed W3C traceparent header."""
 
     trace_id: str
     span_id: str
@@ -29,16 +29,16 @@ class Parent:
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """The trace of a gang.
+    """The identifiers of a gang's trace.
 
     Attributes
     ----------
     root : str
-        Id of the span that all others of the gang are below.
+        The ID of the gang's root span.
     parent : str
-        Id of the span above the root, which the author of the gang has named; "" for none.
+        The ID of the root's parent span if the submitter provided one, otherwise "".
     sampled : bool
-        False where the submitter does not want spans.
+        False if the submitter has disabled sampling.
     """
 
     decision_id: str
@@ -48,7 +48,7 @@ class Trace:
     sampled: bool = True
 
     def header(self, sampled: bool = True) -> str:
-        """Return the traceparent for what comes below the root."""
+        """Return the traceparent header for children of the gang's root span."""
         return f"00-{self.trace_id}-{self.root}-{'01' if sampled else '00'}"
 
 
@@ -70,16 +70,9 @@ def read(text: str) -> Parent | None:
 
 
 def of(decision_id: str, given: str = "") -> Trace:
-    """Return the trace of a gang.
+    """Derive a gang's trace from its decision ID and the pod's traceparent `given`, set by the submitter or the webhook.
 
-    Parameters
-    ----------
-    given : str
-        Traceparent on the pod: of the submitter, or the one that the webhook wrote.
-
-    Notes
-    -----
-    The decision id itself is no trace id: a UUID has fixed bits in the half by which samplers draw.
+    The decision ID is hashed, because a UUID has fixed bits in the half that samplers use.
     """
     trace = read(given)
     trace_id = trace.trace_id if trace else _digest(decision_id, 16)
@@ -89,13 +82,13 @@ def of(decision_id: str, given: str = "") -> Trace:
 
 
 def of_gang(gang: observed_gangs.ObservedGang) -> Trace:
-    """Return the trace of a gang by its first pod, as the webhook saw it."""
+    """Derive a gang's trace from the annotations that its first pod got at admission."""
     notes = gang.members[0].pod.annotations if gang.members else {}
     decision_id = notes.get(names.DECISION) or (gang.gang.decision_id if gang.gang else "") or gang.identity.key
     return of(decision_id, notes.get(names.TRACEPARENT, ""))
 
 
 def _digest(text: str, size: int) -> str:
-    """Return a number of so many bytes, never 0, in hexadecimal."""
+    """Return a nonzero hash of `text` with `size` bytes, in hexadecimal."""
     digest = hashlib.blake2b(text.encode(), digest_size=size, person=b"muster-trace").hexdigest()
     return digest if int(digest, 16) else digest[:-1] + "1"

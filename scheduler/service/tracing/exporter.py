@@ -1,4 +1,4 @@
-"""The spans of gangs and their way to a collector, from a thread of its own."""
+"""Exports the spans of gangs to a collector from a background thread."""
 
 import asyncio
 import threading
@@ -13,7 +13,7 @@ from scheduler.service.tracing import spans
 
 
 class Tracing:
-    """Spans and their way out."""
+    """The OpenTelemetry tracer provider with its export pipeline, and the `spans.Spans` listener that feeds it."""
 
     def __init__(
         self, identity: str, registry: prometheus_client.CollectorRegistry, exporter: export.SpanExporter
@@ -31,11 +31,11 @@ class Tracing:
         self.spans = spans.Spans(self._provider, ids)
 
     def flush(self) -> None:
-        """Send what waits; blocks."""
+        """Export all queued spans, blocking until that is done."""
         self._provider.force_flush()
 
     async def close(self) -> None:
-        """Send what waits, for `span_exports.CLOSE_S` at most; a collector that does not answer keeps no process from ending."""
+        """Flush and shut down, waiting at most `span_exports.CLOSE_S` so that an unresponsive collector can't block the exit."""
         ending = threading.Thread(target=self._provider.shutdown, name="tracing ends", daemon=True)
         ending.start()
         until = time.monotonic() + span_exports.CLOSE_S

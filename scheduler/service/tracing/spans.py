@@ -1,8 +1,9 @@
-"""Spans of gangs, made of the events of the observer and the webhook.
+"""Builds the spans of gangs from the events of the observer and the webhook.
 
-A span is made when it is over, with the times that were noted: nothing is kept open, and what is kept for a gang goes
-with it. Below the root span ``gang``: ``admit`` for each pod (from whichever replica), ``gather``, ``wait``, ``plan``,
-``write`` with ``free``, ``record``, ``claims``, ``release``, ``status`` and ``rollback`` in it, and ``bind``.
+Each span is created after it has ended, from recorded times. No span stays open, and a gang's state is dropped with the
+gang. The children of the root span ``gang`` are ``admit`` for each pod (from any replica), ``gather``, ``wait``,
+``plan``, ``write`` and ``bind``. ``write`` contains ``free``, ``record``, ``claims``, ``release``, ``status`` and
+``rollback``.
 """
 
 import time
@@ -27,31 +28,31 @@ from scheduler.service.tracing import context
 from scheduler.writer import observers, timelines
 
 MAX_NOTES = 16
-"""Events kept of one gang until they are written into a span."""
+"""The maximum number of span events that are buffered for one gang."""
 
 MAX_ADMITTED = 10_000
-"""Gangs of which the first admission is remembered; each is forgotten when its root is written."""
+"""The maximum number of gangs whose first admission time is stored. An entry is removed when its root span is emitted."""
 
 STEP_NS = 100_000_000
 
 WRITE = "write"
 
 Note = tuple[float, str, dict[str, str]]
-"""Time of the monotonic clock, name, attributes."""
+"""A span event: monotonic time, name and attributes."""
 
 
 @dataclass(frozen=True, slots=True)
 class FinishedSpan:
-    """A span that is over.
+    """The data for emitting a span that has already ended.
 
     Attributes
     ----------
     began, ended : float
         Times of the monotonic clock.
     span : int
-        The id that it was promised, 0 for a random one.
+        The preassigned span ID, or 0 for a random one.
     above : int or None
-        Id of the span above it: 0 for the gang's root, None where this is the root.
+        The parent span's ID. 0 means the gang's root span, and None means that this is the root.
     """
 
     name: str
@@ -66,7 +67,7 @@ class FinishedSpan:
 
 
 class Ids(id_generator.RandomIdGenerator):
-    """Gives the next span the ids that it is to have, and random ones else."""
+    """An ID generator that returns the preset `trace` and `span` IDs once, and random IDs otherwise."""
 
     trace: int = 0
     span: int = 0
@@ -82,12 +83,12 @@ class Ids(id_generator.RandomIdGenerator):
 
 @dataclass(slots=True)
 class GangTrace:
-    """What is kept of a gang between its spans.
+    """The buffered tracing data of one gang.
 
     Attributes
     ----------
     write : int
-        Id of the span of the writing that is under way, 0 for none.
+        The span ID of the write in progress, or 0.
     """
 
     write: int = 0
@@ -97,7 +98,7 @@ class GangTrace:
 
 
 class Spans(observers.Listener):
-    """Writes spans; its methods are called on one thread."""
+    """Emits OpenTelemetry spans for the life cycle of gangs. All methods must be called on the same thread."""
 
     def __init__(self, provider: TracerProvider, ids: Ids) -> None:
         self._tracer = provider.get_tracer("muster")
@@ -106,17 +107,17 @@ class Spans(observers.Listener):
         self._admitted: dict[str, float] = {}
 
     def traceparent(self, decision_id: str, given: str = "") -> str:
-        """Return what the webhook writes on a pod, "" for one that has a valid traceparent of its own."""
+        """Return the traceparent for the webhook to put on a pod, or "" if the pod already has a valid one."""
         if context.read(given) is not None:
             return ""
         return self.header(context.of(decision_id))
 
     def header(self, trace: context.Trace) -> str:
-        """Return the traceparent of a gang's root."""
+        """Return the traceparent of a gang's root span, with the sampling decision."""
         return trace.header(self._sampled(trace))
 
     def admitted(self, decision_id: str, given: str, began: float, attributes: Mapping[str, str]) -> None:
-        """A pod was admitted just now; `given` is the traceparent that it has."""
+        """Emit the ``admit`` span for a pod that the webhook has just admitted. `given` is the pod's traceparent."""
         trace = context.of(decision_id, given)
         self._admitted.setdefault(trace.trace_id, began)
         if len(self._admitted) > MAX_ADMITTED:
@@ -184,7 +185,7 @@ class Spans(observers.Listener):
         return self._stories.setdefault(timeline.key, GangTrace())
 
     def _root(self, timeline: timelines.Timeline, ended: float, problem: str) -> None:
-        """Write the span that all others are below."""
+        """Emit the gang's root span, together with its buffered spans and events."""
         if timeline.workload is None:
             return
         story, trace = self._story(timeline), context.of_gang(timeline.workload)
@@ -229,7 +230,7 @@ class Spans(observers.Listener):
         return set_span_in_context(NonRecordingSpan(above), Context())
 
     def _sampled(self, trace: context.Trace) -> bool:
-        """Return whether the spans of a trace are wanted: as the submitter says, else as the sampler draws."""
+        """Return whether a trace is sampled, by the submitter's flag if there is one, otherwise by the configured sampler."""
         if trace.parent or not trace.sampled:
             return trace.sampled
         drawn = self._sampler.should_sample(None, int(trace.trace_id, 16), "gang")
@@ -237,7 +238,7 @@ class Spans(observers.Listener):
 
 
 def _of_gang(timeline: timelines.Timeline) -> dict[str, types.AttributeValue]:
-    """Return what the root says of a gang."""
+    """Return the attributes of a gang's root span."""
     assert timeline.workload is not None
     identity, asked = timeline.workload.identity, timeline.workload.gang
     attributes: dict[str, types.AttributeValue] = {
@@ -254,13 +255,13 @@ def _of_gang(timeline: timelines.Timeline) -> dict[str, types.AttributeValue]:
 
 
 class Clock:
-    """Turns times of the monotonic clock into times of the day, so that spans stay in order among themselves."""
+    """Converts monotonic times to Unix times with a stable offset, so that spans keep their order."""
 
     def __init__(self) -> None:
         self._apart = time.time_ns() - time.monotonic_ns()
 
     def wall(self, at: float) -> int:
-        """Return nanoseconds of the day's time; a clock that was set is followed when it is off by `STEP_NS`."""
+        """Convert a monotonic time to Unix nanoseconds. The offset is updated if the system clock moved by over `STEP_NS`."""
         now = time.time_ns() - time.monotonic_ns()
         if abs(now - self._apart) > STEP_NS:
             self._apart = now

@@ -1,4 +1,4 @@
-"""Starts tracing where an endpoint is named; the scheduler runs without the packages that it needs."""
+"""Enables tracing if an endpoint is configured. Otherwise the OpenTelemetry packages are not needed."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
