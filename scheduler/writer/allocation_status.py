@@ -17,11 +17,11 @@ Conditions = Callable[[Allocation], Mapping[str, Any]]
 
 
 MOST_CONFIGS = 64
-"""Entries of ``devices.config`` that the API server takes."""
+"""The API server's limit on the number of entries in ``devices.config``."""
 
 
 def unconditional(_: Allocation) -> Mapping[str, Any]:
-    """Return no condition: a pod can use the device at once."""
+    """Return no binding conditions, which means that a pod can use the device at once."""
     return {}
 
 
@@ -33,16 +33,16 @@ def body(
     now: str,
     conditions: Conditions = unconditional,
 ) -> JsonDict:
-    """Return the allocation of a claim object.
+    """Build the `status.allocation` for the ResourceClaim `item` from its planned devices.
 
-    Configs of classes come before those of the claim, because the later one counts. The time is never left out:
-    kube-scheduler 1.37 would set it, the API server refuses that change, and the pod would never be bound. It also bounds
-    how long kube-scheduler waits for binding conditions. The selector is that of a device with `bindsToNode`, for all.
+    Class configs precede the claim's own, because later entries win. The timestamp is always set: kube-scheduler 1.37
+    would add it, the API server would refuse that change, and the pod would never be bound. It also starts the timeout
+    for binding conditions. The node selector always names the one node, as for a device with `bindsToNode`.
 
     Raises
     ------
     LookupError
-        A DeviceClass is not there, so that its configs would be lost.
+        A DeviceClass does not exist, so its configs would be lost.
     """
     chosen = {row.request for row in claim.rows}
     asked = {name: exact for name, exact in _requests(item) if name in chosen}
@@ -61,9 +61,9 @@ def body(
 
 
 def note_gpus(allocation: JsonDict, uuids: str) -> None:
-    """Write into a new allocation which GPUs it has, as a config that is for no driver; nothing for no UUIDs.
+    """Record the GPU UUIDs, if any, in a new allocation, as an opaque class config that addresses no real driver.
 
-    Users can change the annotations of their claims, but neither an allocation nor what a class configures.
+    Users can edit their claims' annotations, but not an allocation or a class's config.
     """
     config = allocation["devices"].get("config", [])
     if uuids and len(config) < MOST_CONFIGS:
@@ -72,7 +72,7 @@ def note_gpus(allocation: JsonDict, uuids: str) -> None:
 
 
 def given(item: Mapping[str, Any]) -> tuple[Allocation, ...]:
-    """Return what a claim object has."""
+    """Return the allocated devices of a ResourceClaim object, or () if it is unallocated."""
     return claims.read(item).rows or ()
 
 
@@ -86,7 +86,7 @@ def _requests(item: Mapping[str, Any]) -> Iterator[tuple[str, Mapping[str, Any]]
 
 
 def _of_classes(asked: Mapping[str, Mapping[str, Any]], device_class: DeviceClass) -> Iterator[JsonDict]:
-    """Yield the configs of each class once, for all its requests: an allocation has room for `MOST_CONFIGS`."""
+    """Yield each DeviceClass's configs once for all its requests, because an allocation holds at most `MOST_CONFIGS`."""
     requests: dict[str, list[str]] = {}
     for request, exact in asked.items():
         requests.setdefault(exact.get("deviceClassName", ""), []).append(request)

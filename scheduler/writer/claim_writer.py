@@ -1,8 +1,8 @@
-"""Gives claims their devices, and takes them back.
+"""Allocates and deallocates ResourceClaims.
 
-A claim takes two requests, one after the other, because the API takes the finalizer and the allocation in different
-ones: the patch that adds the finalizer is also the read. The allocation reserves the claim for its pod at once, so that
-kube-scheduler has nothing left to write to it.
+Allocation takes two sequential requests, because the finalizer and the status are written separately. The patch that
+adds the finalizer also serves as the read. The status update reserves the claim for its pod too, so kube-scheduler has
+nothing left to write.
 """
 
 import contextlib
@@ -23,7 +23,7 @@ Uuids = Callable[[plans.PlannedClaim], str]
 
 
 def no_uuids(_: plans.PlannedClaim) -> str:
-    """Return that the devices have no UUIDs."""
+    """Return no GPU UUIDs. This is the default for `ClaimWriter.uuids`."""
     return ""
 
 
@@ -45,12 +45,14 @@ class ClaimWriter:
     uuids: Uuids = no_uuids
 
     async def allocate_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
-        """Give all claims of some pods of a plan their devices; nothing is done to those that have them.
+        """Allocate all claims of the `planned` pods of the plan `whole`.
+
+        Claims that already have those devices are skipped.
 
         Raises
         ------
         ApiError, Refused, Fenced, LookupError
-            The first, when all have ended.
+            The first error, after all requests have finished.
         """
         uses = Counter(claim.uid for pod in whole.pods for claim in pod.claims)
         await self.api.all(
@@ -60,10 +62,12 @@ class ClaimWriter:
         )
 
     async def allocate_lone(self, namespace: str, pod: plans.PlannedPod, seen: claims.Claim) -> None:
-        """Give the claim of a lone pod its devices; our stamp on the claim stands in for a record.
+        """Allocate a standalone pod's claim.
 
-        It may have others that an earlier leader gave it, which left the cluster before the pod was released.
-        The stamp carries the version that was seen: it never covers that of a later leader.
+        The leader's term annotation on the claim takes the place of a GangPlacement.
+
+        An unused allocation by a previous leader is replaced, since its devices may have vanished before the pod was
+        ungated. The patch is conditional on the observed resourceVersion, so it never overwrites a later leader's term.
         """
         (claim,) = pod.claims
         metadata = {"uid": claim.uid, "resourceVersion": seen.version, "finalizers": [names.CLAIM_FINALIZER]}
@@ -92,14 +96,14 @@ class ClaimWriter:
         raise fenced_client.Contended(f"claim {namespace}/{claim.name} was modified concurrently on every attempt")
 
     def _gpus(self, claim: plans.PlannedClaim) -> dict[str, str]:
-        """Return the annotation that shows users the GPUs of a claim, whatever they are called by then."""
+        """Return the annotation with the UUIDs of a claim's GPUs, which stay valid if the devices are renamed."""
         uuids = self.uuids(claim)
         return {names.PLANNED_GPUS: uuids} if uuids else {}
 
     async def _protect(self, path: str, claim: plans.PlannedClaim, change: JsonDict) -> JsonDict:
-        """Put the finalizer on a claim, which has to be there before the allocation, and return the claim.
+        """Add the finalizer that must precede a claim's allocation, and return the updated claim.
 
-        A strategic patch adds to the finalizers that others have, and changes nothing where ours is there.
+        A strategic merge patch preserves other finalizers and is idempotent.
         """
         item: JsonDict = await self.api.patch_claim(path, change, client.STRATEGIC)
         faultpoint.reach("claim-protected")
@@ -134,11 +138,11 @@ class ClaimWriter:
         faultpoint.reach("claim-allocated")
 
     async def take_back(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
-        """Take back every allocation of a plan that no pod uses."""
+        """Deallocate the claims of the `planned` pods, except claims that a pod may be using."""
         await self.api.all(self._take_back(namespace, pod, claim) for pod in planned for claim in pod.claims)
 
     async def _take_back(self, namespace: str, pod: plans.PlannedPod, claim: plans.PlannedClaim) -> None:
-        """Free one claim, then drop the finalizer: a new version, so that no late write of ours allocates it again."""
+        """Deallocate an unused claim and remove its finalizer. The new resourceVersion makes delayed allocation writes fail."""
         path = _path(namespace, claim)
         for _ in range(fenced_client.TRIES):
             with contextlib.suppress(errors.Conflict):
@@ -154,7 +158,7 @@ class ClaimWriter:
         )
 
     async def _unused(self, namespace: str, item: JsonDict, pod: plans.PlannedPod) -> bool:
-        """Return whether a claim is reserved for no pod, or only for its planned one while that can't start."""
+        """Return whether a claim is reserved for no pod, or only for its planned pod while that is gated or gone."""
         users = (item.get("status") or {}).get("reservedFor") or ()
         if not users:
             return True
@@ -184,7 +188,10 @@ class ClaimWriter:
 
 
 def _place(whole: plans.Plan, pod: plans.PlannedPod) -> dict[str, str]:
-    """Return what the driver writes into containers about their pod's place; a claim that pods share has no such place."""
+    """Return the claim annotations with the pod's gang, rank and gang size, which the driver passes into containers.
+
+    Shared claims don't get them.
+    """
     return {
         names.GANG: whole.identity.name,
         names.PLANNED_RANK: str(pod.rank),

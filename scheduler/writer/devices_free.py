@@ -1,8 +1,8 @@
-"""Waits until no other claim has the devices of a plan: what a gang gave back is still allocated for a moment.
+"""Waits until no other claim holds the devices of a plan.
 
-The machine frees a gang's devices when it decides, the API when the last pod is gone. A claim is written only after that,
-so that no device is ever in two claims. Victims that keep a pod off its node in other ways are waited for too: the rest of the
-gang would run without that pod meanwhile.
+The decision machine frees a gang's devices immediately, but they stay allocated in the API until the last pod is gone.
+New claims are written only after that, so no device is ever in two claims. The wait also covers preemption victims that
+block a pod's node in other ways, because the rest of the gang would otherwise start without that pod.
 """
 
 import asyncio
@@ -21,27 +21,27 @@ from scheduler.objects import pods
 from scheduler.workloads import plans
 
 WAIT_S = 90.0
-"""Pods that are deleted are waited for so long, and so long after the time that they have to end is over."""
+"""The minimum time to wait for terminating pods, and also how long to wait past their deletion deadline."""
 
 LONG_S = 35.0
-"""Most pods are given 30 seconds to end. For the devices of one that may take longer than this, others are looked for at once."""
+"""If a blocking pod has more grace period left than this, other devices are tried at once. The usual period is 30 s."""
 
 POLL_S = 0.05
 LATE_POLL_S = 1.0
 
 
 COMPETITOR_S = 1.0
-"""kube-scheduler has bound a pod after this that waited for the devices which have just become free."""
+"""The time that kube-scheduler needs to bind a pod that was waiting for devices which have just become free."""
 
 
 class Taken(Exception):
-    """Pods that stay have taken devices of a plugin that a plan counts on; nothing of that plan is written."""
+    """Other pods have taken device plugin resources that a plan needs. Nothing of the plan has been written."""
 
 
 async def claim_plugin_devices(known: world.World, new: plans.Plan) -> None:
-    """Count the pods of a plan on the nodes of device plugins from now on, if they still fit.
+    """Wait until a plan's pods fit their nodes' device plugin capacity, and from then on count them against it.
 
-    Pods of other namespaces that fit there go first: kube-scheduler would bind them between the pods of the gang.
+    Competing pods that Muster does not manage go first, because kube-scheduler would bind them between the gang's pods.
 
     Raises
     ------
@@ -61,7 +61,7 @@ async def claim_plugin_devices(known: world.World, new: plans.Plan) -> None:
 
 
 def taken_meanwhile(known: world.World, new: plans.Plan) -> str:
-    """Say which devices of plugins other pods have taken while the record of a plan was written; "" for none."""
+    """Return a message if other pods took the plan's plugin devices while its GangPlacement was written, otherwise ""."""
     shortage = next(plugin_capacity.shortages(known, new), None)
     return plugin_messages.taken(shortage) if shortage else ""
 
@@ -72,24 +72,24 @@ async def wait(
     timeout_s: float | None = None,
     late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
 ) -> None:
-    """Return when no other claim has a device of the plan, and no victim is in its way.
+    """Wait until no other claim holds a device of the plan, and no preemption victim blocks its pods.
 
     Parameters
     ----------
     timeout_s : float, optional
-        `WAIT_S`, and longer for pods with a longer grace period and for victims.
+        The default is `WAIT_S`, extended for victims and for pods with a longer grace period.
     late : callable, optional
-        Gets the pods that are still waited for, every `LATE_POLL_S`: they may have been overdue before the plan was made.
+        Called every `LATE_POLL_S` with the blocking pods, which may have been overdue before the plan was made.
 
     Raises
     ------
     TimeoutError
-        Names the pods that still have some, or the claims where there is no pod.
+        The message names the blocking pods, or the claims if they have no pods.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + (WAIT_S if timeout_s is None else timeout_s)
     tell_at = loop.time()
-    # All are looked at again once each of these has changed.
+    # Recompute the full list only after every holder in it has changed.
     while holding := occupied_devices.holders(known, new) or _in_the_way(known, new):
         while holding := _remaining(known, new, holding):
             over = loop.time() >= end
@@ -110,14 +110,14 @@ async def wait(
 
 
 def _remaining(known: world.World, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
-    """Return the holders that have not changed. Of a plugin's devices any will do, so these are counted anew."""
+    """Return the holders whose claims are unchanged. Plugin devices are interchangeable, so their holders are recomputed."""
     if any(holder.claim is None for holder in holding):
         return occupied_devices.holders(known, new) or _in_the_way(known, new)
     return [holder for holder in holding if known.on_pool.get(holder.node, {}).get(holder.key) is holder.claim]
 
 
 def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
-    """Return the claims of the pods that leave for a gang, and still have room that its pods need, or may not run beside them."""
+    """Return holders for the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
     if not known.leaving:
         return []
     places = [(pod, each.node) for each in new.pods if (pod := known.pod_of(each.uid)) is not None and not pod.node]
@@ -142,7 +142,7 @@ def _in_the_way(known: world.World, new: plans.Plan) -> list[Holder]:
 
 
 def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
-    """Return whether pods that come to the node of a victim may lack its slot, CPU, memory, port or other driver's device."""
+    """Return whether the `coming` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
     node = known.live.node(victim.node)
     there = [*(pod for pod in known.indexed.on_node(victim.node) if not pod.finished), *coming]
     if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
@@ -156,7 +156,7 @@ def _has_room_of(known: world.World, victim: pods.Pod, coming: list[pods.Pod]) -
 
 
 def is_held_long(known: world.World, new: plans.Plan) -> bool:
-    """Return whether a pod that has devices of the plan may take long to end."""
+    """Return whether a terminating pod on the plan's devices has more than `LONG_S` of its grace period left."""
     return any(
         pod.ends and left_s(pod) - WAIT_S > LONG_S
         for pod in occupied_devices.users(known, occupied_devices.holders(known, new))
@@ -164,16 +164,16 @@ def is_held_long(known: world.World, new: plans.Plan) -> bool:
 
 
 def left_s(pod: pods.Pod) -> float:
-    """Return for how long a pod may still take to end; infinite for one that is not being deleted."""
+    """Return the seconds until a pod's deletion deadline plus `WAIT_S`, or infinity if it is not being deleted."""
     return timestamps.seconds(pod.ends) + WAIT_S - time.time() if pod.ends else math.inf
 
 
 def awaited_s(known: world.World, pod: pods.Pod) -> float:
-    """Return for how long the devices of a pod still count as about to be free, so that nobody else leaves."""
+    """Return how many more seconds a pod's devices count as about to be free, which prevents further preemptions."""
     return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(known, pod) else 0.0)
 
 
 def _holders_of(known: world.World, holder: Holder) -> list[str]:
-    """Return the pods of a claim, or the claim if it has none."""
+    """Return display names for the pods of a holder, or for its claim if it has no pods."""
     users = [f"pod {pod.name}" for pod in occupied_devices.users(known, [holder])]
     return users or [f"claim {'/'.join(holder.key)}"]

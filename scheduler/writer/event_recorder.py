@@ -1,4 +1,4 @@
-"""Writes Events beside the real work: a caller never waits, and no failure here stops anything."""
+"""Writes Kubernetes Events in the background. Callers never wait, and failures never affect scheduling."""
 
 import asyncio
 import collections
@@ -13,35 +13,35 @@ from scheduler.common.apiserver import backoffs, client, errors, paths
 from scheduler.writer import kubernetes_events
 
 QUEUE = 1024
-"""Events that wait to be written; further ones are dropped and counted."""
+"""The maximum number of queued Events. Further Events are dropped and counted."""
 
 TRIES = 4
 PAUSES = backoffs.Backoff(0.5, 2.0)
-"""Before an Event is tried again."""
+"""The back-off between attempts to write an Event."""
 
 ANSWER_S = 5.0
-"""Patience with the server for one try; an Event is not worth more."""
+"""The timeout for one attempt to write an Event."""
 
 log = structlog.get_logger()
 
 
 class EventRecorder:
-    """The queue of Events and its writer.
+    """Queues Kubernetes Events and writes them in the background.
 
-    Warnings are written first: behind the Events of many starts they would come when their cause has gone.
+    Warnings go first, because behind the Events of many starts they would be obsolete on arrival.
 
     Parameters
     ----------
     instance : str
-        Who reports: the name of the pod, so that two replicas can be distinguished.
+        The reporting instance, which is the name of this replica's pod.
 
     Attributes
     ----------
     written : int
-        Writes that succeeded, of new Events and of longer series.
+        The number of successful writes, of new Events and of series updates.
     dropped : Counter
-        What was left out: ``queue`` (full), ``api`` (refused, or no answer in `TRIES` tries), ``gone`` (its namespace
-        is). Those beyond an object's rate are in ``ledger.dropped``.
+        Dropped Events by cause: ``queue`` (full), ``api`` (refused, or no response in `TRIES` attempts) and ``gone``
+        (namespace deleted). Rate-limited Events are counted in ``ledger.dropped``.
     """
 
     def __init__(
@@ -72,12 +72,12 @@ class EventRecorder:
             return
         if series.name not in self._queue and reason.severity == "Warning":
             self._warnings.append(series.name)
-        self._queue[series.name] = series  # it replaces a shorter one that still waits
+        self._queue[series.name] = series  # this replaces a queued version with a lower count
         self._idle.clear()
         self._wake.set()
 
     async def run(self) -> None:
-        """Write until cancelled."""
+        """Write queued Events, warnings first, until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -87,13 +87,7 @@ class EventRecorder:
             self._idle.set()
 
     async def flush(self, timeout_s: float) -> None:
-        """Wait until everything recorded so far is written or dropped; `run` has to be running.
-
-        Raises
-        ------
-        TimeoutError
-            Not so soon.
-        """
+        """Wait until all queued Events are written or dropped, or raise `TimeoutError`. `run` must be running."""
         async with asyncio.timeout(timeout_s):
             await self._idle.wait()
 
@@ -120,7 +114,7 @@ class EventRecorder:
         log.warning("event not written", object=series.name, reason=series.reason.word, cause=cause)
 
     async def _send(self, series: kubernetes_events.Series) -> None:
-        """Lengthen the series of an Event, or create it if it is new or the server has forgotten it."""
+        """Update an Event's series count, or create the Event if it is new or has expired."""
         place = series.subject.place
         if series.count > 1:
             with contextlib.suppress(errors.NotFound):

@@ -1,7 +1,9 @@
-"""Makes the pods of a gang go: each is marked first, as kube-scheduler does it, and none is evicted before all are.
+"""Evicts the pods of a gang.
 
-The mark, a condition with the reason, is what a successor finds of an eviction that was not finished: the next leader
-deletes the rest of a gang of which a pod bears one (ADR 0008).
+All pods first get a DisruptionTarget condition, as in kube-scheduler, before any is deleted.
+
+The conditions let the next leader finish an interrupted eviction: it deletes the rest of any gang in which a pod has
+one (ADR 0008).
 """
 
 import asyncio
@@ -20,36 +22,30 @@ from scheduler.objects import pods
 from scheduler.writer import fenced_client, kubernetes_events
 
 PAUSES = backoffs.Backoff(0.2, 30.0)
-"""Before an eviction that failed is gone on with."""
+"""The back-off between attempts to complete a failed eviction."""
 
 WHOLE = f"{names.EVICTED_BY}the gang of this pod is evicted"
-"""A pod with this mark takes its gang along, also where another leader goes on."""
+"""The condition message for the eviction of a whole gang. A new leader that finds it evicts the rest of the gang."""
 
 ALONE = "the node of this pod left the cluster; Muster keeps the rest of its gang running"
-"""Takes the pod alone."""
+"""The condition message for a pod whose node was removed. Like the following messages, it evicts only that pod."""
 
 DRIVERLESS = "the driver on this pod's node is gone, so the pod can't start; its replacement gets other devices"
-"""Takes the pod alone too."""
 
 DEVICELESS = "a claim of this bound pod has no devices, so the pod can't start; its replacement gets devices"
-"""Takes the pod alone too."""
 
 UNBOUND = "this pod was not bound to its planned node; Muster keeps the rest of its gang running"
-"""Takes the pod alone too."""
 
 SPARE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
-"""Takes the pod alone too."""
 
 REST = "the subgroup of this pod is below its minimum; its gang continues without that subgroup"
-"""Takes the pod alone too."""
 
 MISSED = "this pod was created without Muster's webhook; its replacement gets its devices"
-"""Takes the pod alone too."""
 
 SPARED = "the pod keeps running: it could not be deleted, and no other gang needs its devices any more"
 
 FOR_OTHERS = (effects.Eviction.PREEMPTED.value, effects.Eviction.RECLAIMED.value, effects.Eviction.FAIR_SHARE.value)
-"""Reasons of evictions that make room for another gang."""
+"""The eviction reasons that mean preemption for another gang."""
 
 Condition = dict[str, str]
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
@@ -60,13 +56,12 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Evictor:
-    """Evicts the pods of one leader's gangs.
+    """Evicts pods on behalf of the leader.
 
-    A Job with a pod failure policy does not count pods that carry the condition ``DisruptionTarget``.
-
-    PodDisruptionBudgets are asked, as `kubectl drain` asks them. If one refuses, a gang that only moves waits for it. Others
-    are deleted all the same, as the victims of kube-scheduler are: the machine has chosen those that break the fewest.
-    `record` tells the owner of such a pod, who does not read the scheduler's log, and of one that can't be deleted either.
+    It sets the condition ``DisruptionTarget``, which a Job's pod failure policy can ignore, and uses the Eviction API
+    like `kubectl drain`. If a PodDisruptionBudget refuses, a move for defragmentation waits. Other pods are deleted
+    anyway, as in kube-scheduler's preemption, since the decision machine chose the victims that violate the fewest
+    budgets. `record` emits an Event for a forced deletion, and for a pod that can't be deleted at all.
     """
 
     api: fenced_client.FencedClient
@@ -82,17 +77,18 @@ class Evictor:
         politely: bool = False,
         is_spared: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Mark pods, then evict them; those that are gone, others by now, or on their way already are left alone.
+        """Set the disruption conditions on all pods and then evict them, skipping pods that are gone or already being evicted.
 
-        Once a pod is gone, nothing but the end of the term ends it before all are: half a gang must not stay.
+        Once one pod is gone, this retries until all are gone or leadership is lost, so that no partial gang remains.
 
         Parameters
         ----------
         politely : bool
-            Wait as long as a PodDisruptionBudget refuses the first pod. When that is gone, the others follow: half a gang
-            does not run, and its new pods would wait for the rest.
+            Wait while a PodDisruptionBudget protects the first pod. The others then follow regardless, because a
+            partial gang can't run and its replacements would wait for the rest.
         is_spared : callable
-            Asked while the API server refuses to delete any of the pods. If it returns True, they lose their marks and stay.
+            Called while the API server refuses to delete every pod. If it returns True, the eviction is cancelled and
+            the conditions are cleared.
 
         Raises
         ------
@@ -112,7 +108,7 @@ class Evictor:
                 self._refusals.pop(uid, None)
 
     def refusal(self, some: Iterable[pods.Pod]) -> str:
-        """Say why the first of some pods stays that can't be deleted; "" for none."""
+        """Return the error message for the first of the pods that can't be deleted, or ""."""
         return next((self._refusals[pod.uid] for pod in some if pod.uid in self._refusals), "")
 
     async def _until_done(
@@ -135,7 +131,7 @@ class Evictor:
             await asyncio.sleep(PAUSES.pause_s(failures))
 
     async def _mark(self, pod: pods.Pod, mark: Condition) -> None:
-        keeps_record = pod.evicted and mark["message"] != WHOLE  # that its whole gang has to leave
+        keeps_record = pod.evicted and mark["message"] != WHOLE  # preserve an earlier eviction of the whole gang
         marks = [mark] if keeps_record else [mark, mark | {"type": names.EVICTED}]
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
         if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
@@ -154,7 +150,7 @@ class Evictor:
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
     async def _delete(self, pod: pods.Pod) -> bool:
-        """Return whether a pod was there to be deleted; say once why that is refused."""
+        """Delete a pod and return whether it existed. If that is denied, record one Event and raise the error."""
         try:
             was_there = await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid))
         except errors.ApiError as error:
@@ -174,7 +170,7 @@ class Evictor:
             self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, SPARED)
 
     async def _evict(self, pod: pods.Pod, mark: Condition) -> None:
-        """Evict a pod, and mark it again: the API server has written another reason over ours."""
+        """Evict a pod through the Eviction API, then restore Muster's condition, whose reason the API server overwrites."""
         eviction = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -187,13 +183,13 @@ class Evictor:
             await self._mark(pod, mark)
 
     async def _reaches(self, pod: pods.Pod, request: Awaitable[Any]) -> bool:
-        """Return whether a write reached the pod; False if it is gone, or another pod has its name."""
+        """Await a write to a pod. Return False if the pod is gone or was recreated under the same name, otherwise True."""
         try:
             await request
         except errors.NotFound:
             return False
         except errors.ApiError as error:
-            if error.status in (409, 422) and await self._is_gone(pod):  # what a wrong UID is answered with
+            if error.status in (409, 422) and await self._is_gone(pod):  # the responses to a UID mismatch
                 return False
             raise
         return True
@@ -204,7 +200,7 @@ class Evictor:
 
 
 def _forced(mark: Condition, against: str, refusal: str) -> str:
-    """Say that a pod was deleted although its eviction was refused, and what would have kept it."""
+    """Return the Event message for a pod that was deleted despite a refused eviction, with advice if it was preempted."""
     text = f"the pod is deleted despite {against} ({refusal})"
     if mark["reason"] not in FOR_OTHERS:
         return text

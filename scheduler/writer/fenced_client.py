@@ -1,24 +1,28 @@
-"""The requests of one leader: so many at a time, asked again while the server is busy, and none after its term.
+"""The leader's API client.
 
-Why a leader that was paused can't write half a plan when it comes back:
+It limits concurrency, retries transient errors, and refuses writes after the term has ended.
 
-1. Every write first asks `leads`, which looks at this process's own clock. What is still sent after a pause are the
-   writes, at most `FLIGHT`, that had asked before it.
-2. Such a write is of a record, a claim or a pod. A claim is allocated only after the answer that its plan is on record,
-   or that the claim itself bears our stamp (a lone pod), so the next leader finds it. Before it decides, it stamps
-   every such claim without its devices and every gated pod of a plan with its own term (`recover`); a stamp makes a
-   new version, and the late write, which carries the version that was read before, is refused. What is said of a gang,
-   and the end of its record, carry a version too. The next leader finds such claims and pods in lists, or in a mirror
-   that has proved to be as new as a list (`watch.missed`), and decides only on what it has read so after its stamps.
-3. A late mark of an eviction is carried out by the leader of that time, and a pod is deleted only after all of its gang bear
-   marks, so that a late deletion is one that the new leader makes as well (ADR 0008).
-4. A leader that reads a stamp of a later term, or a record with a plan of one, stops (`Fenced`): so even one that
-   reads and writes after the pause, with a clock that is wrong, does not get past step 2.
+A stamp is an annotation with the term number of the leader that wrote it. A paused leader can't write half a plan when
+it resumes, for these reasons:
 
-Objects from the backup of another cluster, or from before the Lease was made anew, bear terms that no leader has had here.
-So a leader that has read a later term asks the Lease. If that still has its own, there was no successor when the object
-was read, and it goes on; one that comes afterwards makes a new version as in step 2. The answer is never remembered:
-the same number may be a successor's next time.
+1. Every write first calls `leads`, which checks this process's own clock. After a pause, only the writes that had
+   passed this check are still sent, and there are at most `FLIGHT`.
+2. Such a write targets a GangPlacement, a claim or a pod. A claim is allocated only after the API server has confirmed
+   that its plan is in a GangPlacement, or that the claim is stamped (for a standalone pod), so the next leader finds
+   it. Before deciding anything, that leader stamps every such unallocated claim and every gated pod of a plan
+   (`recovery.recover`). This changes the resourceVersion, so the delayed write, which carries the old version, is
+   refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these claims and
+   pods in lists, or in a mirror that is proven to be as fresh as a list (`watch.missed`). It decides only on data that
+   it has read in this way after stamping.
+3. If an eviction condition is written late, the current leader carries out that eviction. A pod is deleted only after
+   all pods of its gang have the condition, so a late deletion is one that the new leader would make too (ADR 0008).
+4. A leader that reads a stamp or a plan of a later term stops (`Fenced`). So even a leader with a wrong clock, which
+   reads and writes after the pause, does not get past step 2.
+
+Objects restored from another cluster's backup, or older than a recreated Lease, may have terms that no leader here has
+had. A leader that reads a later term therefore checks the Lease. If the Lease still has its own term, no later leader
+existed when the object was read, and it continues. Any subsequent leader changes the version as in step 2. The result
+is never cached, because the same number may belong to a real leader next time.
 """
 
 import asyncio
@@ -35,25 +39,25 @@ from scheduler.model import names
 TERM = names.TERM
 
 FLIGHT = 32
-"""Requests at the same time; each has a connection, and TLS costs both ends milliseconds for every new one."""
+"""The maximum number of concurrent requests. Each needs a connection, and a TLS handshake costs both ends milliseconds."""
 
 TRIES = 6
-"""Times that an object is read again because it changed meanwhile."""
+"""The maximum number of read-modify-write attempts after conflicts."""
 
 PATIENCE_S = 20.0
 PAUSES = backoffs.Backoff(0.1, 2.0, jitter=0.25)
 
 
 class Fenced(Exception):
-    """This process does not lead any more."""
+    """This process is no longer the leader, and must not write."""
 
 
 class Refused(Exception):
-    """The objects are not as the plan needs them."""
+    """A write can't proceed because an API object is not in the state that the plan requires."""
 
 
 class Contended(Refused):
-    """An object changed under each of `TRIES` writes; a later one may succeed."""
+    """All `TRIES` attempts to write an object hit a conflict. A later attempt may succeed."""
 
 
 class Gone(Refused):
@@ -61,7 +65,7 @@ class Gone(Refused):
 
 
 def in_words(error: BaseException) -> str:
-    """Say why a request failed, for users: a timeout has no text of its own."""
+    """Return a user-facing message for a failed request, including timeouts, which have no message of their own."""
     if isinstance(error, errors.NotFound):
         named = error.details if isinstance(error.details, dict) else {}
         if named.get("kind") and named.get("name"):
@@ -72,12 +76,12 @@ def in_words(error: BaseException) -> str:
 
 
 def refused(error: BaseException) -> bool:
-    """Return whether the API server has refused a write, and would do so again."""
+    """Return whether an error is a permanent refusal by the API server, so that retrying is pointless."""
     return isinstance(error, errors.ApiError) and not error.passing
 
 
 def _changes_spec(error: errors.ApiError) -> bool:
-    """Return whether the API server takes a write of metadata for a change of the spec."""
+    """Return whether the API server rejected a metadata write because it saw a change of the immutable spec."""
     causes = error.details.get("causes") if isinstance(error.details, dict) else None
     return error.status == 422 and any(cause.get("field") == "spec" for cause in causes or ())
 
@@ -88,16 +92,16 @@ def always() -> bool:
 
 
 Latest = Callable[[int], Awaitable[bool]]
-"""Asks whether no leader has come after that of a term."""
+"""A callback that returns whether the given term is still the latest, so that no later leader exists."""
 
 
 async def unknown(_: int) -> bool:
-    """Return False: with nobody to ask, every later term is taken for a successor's."""
+    """Return False. This `Latest` is for when there is no Lease to check, so every later term counts as a real leader's."""
     return False
 
 
 async def unopposed(_: int) -> bool:
-    """Return True: without an election there is no successor."""
+    """Return True. This `Latest` is for running without leader election, where no later leader can exist."""
     return True
 
 
@@ -108,18 +112,18 @@ def _stamp(item: Mapping[str, Any]) -> int:
 
 @dataclass(slots=True, eq=False)
 class FencedClient:
-    """Asks and writes for one leader.
+    """An API client for one leadership term. It retries transient errors, and refuses writes once the term has ended.
 
     Attributes
     ----------
     leads : callable
-        Whether the term lasts; asked before each write.
+        Returns whether the term is still running. It is called before each write.
     patience_s : float
-        A request is not asked again after this time.
+        How long a request is retried.
     fenced : callable
         Called for each write that is refused because the term has ended.
     latest : callable
-        Asked when an object bears a later term.
+        Checks the Lease when an object carries a later term.
     """
 
     api: client.Client
@@ -134,7 +138,7 @@ class FencedClient:
         return await self._ask(lambda: self.api.get(path, **params))
 
     async def get_same(self, path: str, uid: str) -> Any:
-        """Read an object in order to change it, with the checks of `same`."""
+        """Read an object for an update. Raise `Gone` if it is terminating or has another UID, or `Fenced` as `check` does."""
         item = await self.get(path)
         await self.drop_foreign_stamp(item)
         self.same(path, item, uid)
@@ -152,14 +156,14 @@ class FencedClient:
         return await self._write(lambda: self.api.create(path, item))
 
     async def replace(self, path: str, item: Mapping[str, Any]) -> Any:
-        """Replace an object of a known version; asked twice because an answer was lost, this is a conflict."""
+        """Replace an object at its resourceVersion. A retry after a lost response fails with a conflict."""
         return await self._write(lambda: self.api.replace(path, item))
 
     async def patch(self, path: str, change: Any, content: str = client.MERGE) -> Any:
         return await self._write(lambda: self.api.patch(path, change, content))
 
     async def patch_claim(self, path: str, change: Mapping[str, Any], content: str = client.MERGE) -> Any:
-        """Set annotations of a ResourceClaim and add finalizers, also where its opaque config allows no write in JSON."""
+        """Set annotations and add finalizers on a ResourceClaim, using protobuf if its opaque config makes JSON writes fail."""
         try:
             return await self.patch(path, change, content)
         except errors.ApiError as error:
@@ -180,7 +184,7 @@ class FencedClient:
         raise Contended(f"{path.rpartition('namespaces/')[2]} was modified concurrently on every attempt")
 
     async def replace_claim(self, path: str, item: Mapping[str, Any]) -> Any:
-        """Write other annotations and finalizers of a ResourceClaim, as `patch_claim` does."""
+        """Replace a ResourceClaim's annotations and finalizers, using protobuf if its opaque config makes JSON writes fail."""
         try:
             return await self.replace(path, item)
         except errors.ApiError as error:
@@ -189,7 +193,7 @@ class FencedClient:
         return await self._rewrite(path, item["metadata"])
 
     async def _rewrite(self, path: str, metadata: Mapping[str, Any]) -> Any:
-        """Write annotations and finalizers in protobuf, over the version that they name."""
+        """Update an object's annotations and finalizers in protobuf, conditional on the resourceVersion in `metadata`."""
         body = await self._ask(lambda: self.api.request("GET", path, content=metadata_fields.CONTENT))
         try:
             fields = metadata["resourceVersion"], metadata.get("annotations") or {}, metadata.get("finalizers") or ()
@@ -205,9 +209,9 @@ class FencedClient:
         await self._write(lambda: self.api.delete(path, uid=uid, version=version))
 
     async def all(self, jobs: Iterable[Awaitable[None]]) -> None:
-        """Do all at the same time; when all have ended, the first error is raised.
+        """Run all jobs concurrently, wait for all of them, and then raise the first error.
 
-        One that leaves open what was written comes before those of refused writes.
+        Errors that leave the outcome of a write uncertain take precedence over definite refusals.
         """
         results = await asyncio.gather(*jobs, return_exceptions=True)
         errors_of = [result for result in results if isinstance(result, BaseException)]
@@ -215,7 +219,7 @@ class FencedClient:
             raise min(errors_of, key=refused)
 
     async def is_foreign(self, term: int) -> bool:
-        """Return whether a term that was just read is later than ours, and surely not that of a successor."""
+        """Return whether `term` is later than this leader's although the Lease shows no later leader, as after a restore."""
         if term <= self.term:
             return False
         try:
@@ -224,37 +228,22 @@ class FencedClient:
             return False
 
     async def drop_foreign_stamp(self, item: Mapping[str, Any]) -> None:
-        """Take a stamp that is no successor's off an object that was just read, before it is checked."""
+        """Remove a later term annotation from the in-memory object if no real leader wrote it, so that `check` passes."""
         if await self.is_foreign(_stamp(item)):
             del item["metadata"]["annotations"][TERM]
 
     def check(self, item: Mapping[str, Any]) -> None:
-        """Stop where a later leader has left its stamp.
-
-        Raises
-        ------
-        Fenced
-        """
+        """Raise `Fenced` if the object is annotated with a later leader's term."""
         self.compare(_stamp(item))
 
     def compare(self, term: int) -> None:
-        """Stop at the work of a later leader.
-
-        Raises
-        ------
-        Fenced
-        """
+        """Raise `Fenced` if `term` is later than this leader's term."""
         if term > self.term:
             self.fenced()
             raise Fenced(f"the leader of term {term} has taken over from that of term {self.term}")
 
     def same(self, path: str, item: Mapping[str, Any], uid: str) -> None:
-        """Stop where a later leader was, or where an object is not the one that was planned with.
-
-        Raises
-        ------
-        Fenced, Refused
-        """
+        """Raise `Fenced` if a later leader has annotated the object, or `Gone` if it is terminating or has another UID."""
         self.check(item)
         if item["metadata"]["uid"] != uid or "deletionTimestamp" in item["metadata"]:
             raise Gone(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")
@@ -269,7 +258,7 @@ class FencedClient:
         return await self._ask(once)
 
     async def _ask(self, ask: Callable[[], Awaitable[Any]]) -> Any:
-        """Ask until there is an answer that will not change, or patience ends."""
+        """Send a request, retrying transient errors with back-off for up to `patience_s`."""
         loop = asyncio.get_running_loop()
         end, failures = loop.time() + self.patience_s, 0
         while True:

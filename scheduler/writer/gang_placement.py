@@ -1,4 +1,4 @@
-"""GangPlacement: the record of a gang's plan, written before anything else, and what people read about it."""
+"""Builds and parses GangPlacement objects, which store a gang's plan before any other write and show its status."""
 
 import contextlib
 import hashlib
@@ -20,19 +20,19 @@ from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import status_reasons
 
 MESSAGE = 1024
-"""Characters of a message that are kept."""
+"""The maximum length of a status message in characters."""
 
 
 VICTIMS = 64
-"""Gangs of an offer that are named."""
+"""The maximum number of victim gangs listed in `status.offer`."""
 
 
 EXCEEDED = "exceededLimitSeconds"
-"""Field of the spec: the time limit at which the gang was evicted, while it does not start again."""
+"""The spec field with the time limit at which the gang was evicted. It is set while the gang is barred from restarting."""
 
 
 class Phase(Enum):
-    """How far a gang is, for people."""
+    """The values of a GangPlacement's `status.phase`."""
 
     WAITING = "Waiting"
     """The gang is in the queue or is not complete yet. The reason says what it is waiting for."""
@@ -54,24 +54,24 @@ CONDITIONS = {
     "Allocated": ("the devices are not allocated yet", "the devices are allocated"),
     "Released": ("the pods are not ungated yet", "the pods are ungated"),
 }
-"""The message of each condition while it is false, and while it is true. The status has the cause, once."""
+"""The messages of each condition for False and for True. The cause appears only in `status.message`."""
 
 
 class PodCounts(NamedTuple):
-    """How many pods of a gang have a node now, bound or planned, and how many pods the gang asks for."""
+    """The number of a gang's pods that are bound or planned on a node, and its desired number of pods."""
 
     placed: int
     desired: int
 
     def fields(self) -> JsonDict:
-        """Return them as fields of the status; a printer column can show only one field."""
+        """Return the counts as status fields, plus a combined `podCount` because a printer column shows only one field."""
         return {"placedPods": self.placed, "desiredPods": self.desired, "podCount": f"{self.placed}/{self.desired}"}
 
 
 class Queued(NamedTuple):
-    """When a gang was queued, in seconds since 1970, and the UIDs of the owners of the record that says so.
+    """The queue position stored in a GangPlacement: the Unix time of queueing, and the UIDs of the object's owners.
 
-    It is due by the run time `lasts_s`, if the record has one.
+    `lasts_s` is the expected run time that determines the gang's deadline, if one was stored.
     """
 
     at_s: float
@@ -87,7 +87,7 @@ def body(
     queued_s: float = math.inf,
     lasts_s: float | None = None,
 ) -> JsonDict:
-    """Return the object without its status; `queued_s` is infinite for a gang without a place in the queue."""
+    """Build a gang's GangPlacement without its status. `queued_s` is infinity if the gang has no queue position."""
     identity = gang.identity
     metadata: JsonDict = {"name": identity.name, "namespace": identity.namespace}
     if traceparent:
@@ -114,9 +114,10 @@ def body(
 
 
 def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
-    """Return the objects with which the record goes; pods without another owner own it together, until the last is gone.
+    """Return the GangPlacement's ownerReferences: the workload's owner, or else all its live pods.
 
-    So do pods that are all being deleted: their owner may be gone, and the record says what they still hold.
+    The pods also own it while all of them are terminating, because their owner may be gone and the object shows what
+    they still hold.
     """
     owner = gang.owner
     owners = {owner.uid: owner} if owner.uid else {}
@@ -130,9 +131,9 @@ def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
 
 
 def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offered: JsonDict | None = None) -> JsonDict:
-    """Return the status that says how far a gang is; conditions keep their times until they change.
+    """Build the status merge patch for the GangPlacement `item`. Unchanged conditions keep their transition times.
 
-    It is merged into the status that is there: None takes an offer away that does not hold any more.
+    If `offered` is None, any earlier offer is removed.
     """
     now = timestamps.timestamp()
     plan = item["spec"].get("plan") or {}
@@ -164,33 +165,30 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
 
 
 def fingerprint(item: Mapping[str, Any], said: Mapping[str, Any]) -> bytes:
-    """Return a digest of what a record with a status says, apart from when that was written."""
+    """Return a hash of a GangPlacement's spec and owners and the main fields of the given status, without its timestamps."""
     spec, owners = dict(item["spec"]), item["metadata"].get("ownerReferences") or ()
     if "expectedSeconds" in spec:
-        spec["expectedSeconds"] = float(spec["expectedSeconds"])  # the API server makes 3 of 3.0
+        spec["expectedSeconds"] = float(spec["expectedSeconds"])  # the API server turns 3.0 into 3
     content = spec, sorted(owner["uid"] for owner in owners), *map(said.get, ("phase", "reason", "message", "offer"))
     return hashlib.blake2b(orjson.dumps(content, option=orjson.OPT_SORT_KEYS), digest_size=16).digest()
 
 
 def expected_start(expected: start_times.Expected, now: float) -> JsonDict:
-    """Return when a gang is expected to start, as its status has it; `now` is the time of the machine."""
+    """Convert a start forecast to the timestamps of `status.starts`. `now` is the decision machine's time."""
     return start_stamps(expected, time.time() - now)
 
 
 def start_stamps(expected: start_times.Expected, offset_s: float) -> dict[str, str | None]:
-    """Return median and interval of an expected start as time stamps, None where nothing tells.
+    """Return the earliest, median and latest expected start as timestamps, with None for unknown ones.
 
-    Parameters
-    ----------
-    offset_s : float
-        Seconds since 1970 less the time of the machine.
+    `offset_s` is the Unix time minus the decision machine's time.
     """
     times = {"earliest": expected.earliest, "median": expected.median, "latest": expected.latest}
     return {name: timestamps.timestamp(at + offset_s) if at < math.inf else None for name, at in times.items()}
 
 
 def offer(offered: capacity_search.Offer) -> JsonDict:
-    """Return what would let a gang start: where, whom it would cost its place, and where those would run then."""
+    """Build `status.offer`: where the gang could start, which gangs would be preempted or moved, and where to."""
     moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
     gone: list[JsonDict] = []
     for turn, holding in enumerate(offered.gone[:VICTIMS]):
@@ -215,23 +213,23 @@ def _condition(before: Mapping[str, Any] | None, name: str, true: bool, reason: 
 
 
 def read_counts(item: Mapping[str, Any]) -> PodCounts | None:
-    """Return the pod counts of a record; None for one that an earlier release has written."""
+    """Return the pod counts in a GangPlacement's status, or None if an older Muster version wrote it."""
     said = item.get("status") or {}
     return PodCounts(said["placedPods"], said.get("desiredPods", 0)) if "placedPods" in said else None
 
 
 def term(item: Mapping[str, Any]) -> int:
-    """Return the term of the leader whose plan is on a record, 0 without a plan."""
+    """Return the term of the leader that wrote a GangPlacement's plan, or 0 if it has no plan."""
     return int((item["spec"].get("plan") or {}).get("epoch") or 0)
 
 
 def phase(item: Mapping[str, Any]) -> str:
-    """Return what a record says how far its gang is."""
+    """Return a GangPlacement's `status.phase`, or ""."""
     return str((item.get("status") or {}).get("phase") or "")
 
 
 def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
-    """Return when gangs were queued, by their keys, as far as their records say it."""
+    """Return the queue positions stored in GangPlacements, by gang key. Objects without one are skipped."""
     queued = {}
     for item in items:
         metadata = item["metadata"]
@@ -239,7 +237,8 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
         with contextlib.suppress(ValueError):
             at_s = timestamps.seconds(item["spec"].get("queuedAt") or "")
             written = 0 if item["spec"].get("runTimeUnknown") else item["spec"].get("expectedSeconds")
-            lasts_s = None if written is None else float(written)  # the API server makes 3 of 3.0, and a log must not
+            # The API server turns 3.0 into 3, but the decision log needs a float.
+            lasts_s = None if written is None else float(written)
             queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners, lasts_s)
     return queued
 
@@ -255,7 +254,7 @@ def read_exceeded(items: Iterable[Mapping[str, Any]]) -> dict[str, tuple[str, fl
 
 
 def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
-    """Return the plan of a record."""
+    """Parse the plan of a GangPlacement, or return None if it has none."""
     plan = item["spec"].get("plan")
     if not plan:
         return None
@@ -300,7 +299,7 @@ def _pod(pod: plans.PlannedPod) -> JsonDict:
 
 
 def _device(row: claims.Allocation, node: str) -> JsonDict:
-    """Return a device; a pool that is called as the pod's node is left out, a third of the whole record."""
+    """Serialize one allocated device. The pool is omitted if it equals the node's name, which saves a third of the object."""
     device: JsonDict = {"request": row.request, "driver": row.driver, "device": row.device}
     if row.pool != node:
         device["pool"] = row.pool

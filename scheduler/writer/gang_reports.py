@@ -39,16 +39,16 @@ from scheduler.writer import (
 )
 
 PODS_WITH_EVENTS = 8
-"""Pods of a gang that get its Events; for the others there are those of the owner."""
+"""The maximum number of a gang's pods that get its Events. The owner gets them too."""
 
 AGAIN_S = 5.0
-"""Pause before what a busy API server did not take is written again."""
+"""The delay before a write is retried after a transient error."""
 
 QUIET_S = 60.0
-"""Pause between two Events about the pods that a gang lacks, or that wait beside running ones: each pod changes that."""
+"""The minimum interval between Events about a gang's missing or unplaced pods, whose message changes with every pod."""
 
 NUMBERS = re.compile(r"the only node|(none of |all )?\d+( \w+)?|\b(does not have|has|have|is|are|match(es)?)\b")
-"""A number with the word that it counts, and the other words that differ between a singular and a plural."""
+"""Matches counts and the words that differ between singular and plural, so that messages can be compared without them."""
 
 RESUMED = "not planned yet: waiting for its replacement pods"
 
@@ -61,18 +61,19 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class GangReports:
-    """What was said last of each gang stands in the gang itself: nothing is said twice in a row.
+    """Reports the state of gangs in Events and GangPlacement statuses, and never repeats a gang's last message.
 
     Attributes
     ----------
     retold : set of key
-        Gangs of which something else is said than before: the conditions of their pods may have to follow.
+        Gangs whose message has changed, so that their pods' conditions may need an update.
     lacking : set of key
-        Gangs of which was said that they lack pods, or keep devices; the reader removes those that keep none.
+        Gangs reported as missing pods or having reserved devices. The consumer removes those without idle devices.
     _quiet : dict of (key, word) to (TrackedGang, Reason, str, bool) or None
-        Gangs that had such an Event within `QUIET_S`, with what only their status has said since, and whether they ran then.
+        The gangs and status reasons with an Event in the last `QUIET_S`. The value is the deferred Event, if any, and
+        whether the gang was running then.
     _missed : dict of key to dict of UID to list of str
-        The volume claims that pods were last told to lack.
+        The missing PersistentVolumeClaims that were last reported on each pod.
     """
 
     known: world.World
@@ -91,10 +92,10 @@ class GangReports:
         self.refresh = placement_refresh.PlacementRefresh(self.known, self.writer, self.recorder, self._until_written)
 
     def say_missing_volumes(self, key: str) -> None:
-        """Write on the gated pods of StatefulSets which of their volume claims have gone.
+        """Report missing PersistentVolumeClaims in the condition of a gang's gated StatefulSet pods.
 
-        Their controller watches no claims, and makes one anew only when a pod changes. Without a gate, kube-scheduler's
-        refusal is that change.
+        The StatefulSet controller does not watch claims, and recreates one only when a pod changes. For an ungated pod,
+        kube-scheduler's refusal provides that change.
         """
         before, claims = self._missed.pop(key, {}), self.known.store["volumeclaims"]
         for pod in self.known.gangs.members(key):
@@ -111,25 +112,25 @@ class GangReports:
                     self._until_written(f"show {pod.key}", write, lambda: key in self._missed)
 
     def say_incomplete(self, gang: tracked_gangs.TrackedGang) -> None:
-        """The gang has not all its pods or claims yet; that is said at once only in place of its end, which is off."""
+        """Clear the message of a gang that is still forming, or replace an outdated `Ending` status with `Incomplete`."""
         if gang.status.reason == status_reasons.ENDING and gang.set_message(RESUMED):
             self._write_status(gang, status_reasons.INCOMPLETE, RESUMED)
         else:
             gang.set_message("")
 
     def say_held(self, gang: tracked_gangs.TrackedGang, why: str) -> None:
-        """The pods wait in Kueue's queue, which is no cause for a warning."""
+        """Report that the gang's pods await admission by Kueue, with a Normal Event instead of a warning."""
         self._say_seldom(
             gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.INCOMPLETE, gang_messages.incomplete(gang, why)
         )
 
     def say_ending(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """The pods end in the time that they were given, as those of any job do: that is no Event."""
+        """Report in the status, without an Event, that the gang's pods are terminating normally."""
         if gang.set_message(text):
             self._write_status(gang, status_reasons.ENDING, text)
 
     def say_unread(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Annotations of the gang do nothing, or rules of its pods; or it is one pod of several that should be a gang."""
+        """Record warnings about annotations and topology rules without effect, and about a pod that should be in a gang."""
         if text := standalone_advice.no_gang(self.known, gang.workload):
             self._record(gang, kubernetes_events.Reason.NO_GANG, text)
         for text in annotation_advice.unread(self.known, gang.workload):
@@ -138,21 +139,20 @@ class GangReports:
             self._record(gang, kubernetes_events.Reason.LEVEL_MISSING, text)
 
     def say_no_time(self, gang: tracked_gangs.TrackedGang, key: str, text: str) -> None:
-        """An annotation of the gang has to be a time, and is none."""
+        """Record a warning that the annotation `key` has the value `text`, which is not a valid timestamp."""
         advice = f"annotation {key} {text[:80]!r} is not a valid time: use the format 2026-12-01T08:30:00Z"
         self._record(gang, kubernetes_events.Reason.ANNOTATION_NOT_READ, advice)
 
     def say_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str = "") -> None:
-        """There is no room for the gang now, or for the rest of it."""
-        if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the successor gets the Event
+        """Report in the status, and in an Event if that is news, why a gang or its remaining pods wait for capacity."""
+        if gang.lone and gang.has_old_pods:  # its only pod is being deleted; the replacement gets the Event
             return
         text, about = _waiting(gang, rejection, closed)
         before, word, reason = gang.status.about, rejection.reason.value, kubernetes_events.Reason.GANG_WAITING
         same = gang.status.reason == word and about.progress in ("", before.progress)
-        again = (
-            gang.lone and before.reason is rejection.reason and not before.progress
-        )  # it has no status with a reason
-        if same and gang.has_unreported_waiters():  # its new pods get an Event even if the words are the same
+        # A standalone pod has no `status.reason` to compare with.
+        again = gang.lone and before.reason is rejection.reason and not before.progress
+        if same and gang.has_unreported_waiters():  # new pods get an Event even if the message is unchanged
             changed = gang.set_message(text, about)
             self._record_seldom(gang, reason, word, text)
             if changed:
@@ -163,9 +163,9 @@ class GangReports:
             (self._say if gang.plan is None else self._say_seldom)(gang, reason, word, text, about)
 
     def renew_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, closed: str) -> None:
-        """The gang lacks something else than before: that is in its status, and no Event.
+        """Refresh the wait reason in a gang's status without recording an Event.
 
-        A lone pod has no status, so it gets an Event where more than numbers differ.
+        A standalone pod has no status, so it gets an Event if more than the numbers have changed.
         """
         if _lacks_a_part(gang):
             return
@@ -175,7 +175,7 @@ class GangReports:
             self._say_seldom(gang, reason, word, text, about)
         elif gang.set_message(text, about):
             self._write_status(gang, word, text)
-            if self._quiet.get((gang.key, word)):  # the Event that is due has the newer words
+            if self._quiet.get((gang.key, word)):  # update the message of the deferred Event
                 self._record_seldom(gang, reason, word, text)
 
     def say_offered(
@@ -186,9 +186,9 @@ class GangReports:
         closed: str = "",
         quiet: bool = False,
     ) -> None:
-        """There is no room for the gang now, but others could make some; who, is in the status, which is renewed.
+        """Report that a waiting gang could start if the gangs in `offer` were preempted or moved.
 
-        If `quiet`, the offer has had its Event.
+        Only the first offer gets an Event, and none does if `quiet`. The status is always kept current.
         """
         if _lacks_a_part(gang):
             return
@@ -202,7 +202,7 @@ class GangReports:
     def say_expected(
         self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
     ) -> None:
-        """The gang is expected to start at another time than was said last; if `quiet`, only its status says so."""
+        """Report a gang's new estimated start time in its status and, unless `quiet`, in an Event."""
         if not quiet:
             self._record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
         if gang.status.recorded:
@@ -210,21 +210,21 @@ class GangReports:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))
 
     def say_unexpected(self, gang: tracked_gangs.TrackedGang, quiet: bool = True) -> None:
-        """Nothing tells any more when the gang starts; unless `quiet`, an Event takes back what the last one said."""
+        """Remove the estimated start time from a gang's status and, unless `quiet`, retract it in an Event."""
         if not quiet:
             self._record(gang, kubernetes_events.Reason.START_EXPECTED, UNEXPECTED)
         if gang.status.recorded:
             self._later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, None))
 
     def say_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, left_out: str = "") -> None:
-        """There never will be room for the gang, unless nodes come back that are left out now."""
+        """Report that the gang can never fit the cluster or its quota. `left_out` describes currently unusable nodes."""
         after = f"{gang_messages.remedy(rejection, gang)}{left_out}{gang_messages.older_pods(gang)}"
         self._say_news(
             gang, kubernetes_events.Reason.GANG_REJECTED, rejection.reason.value, *_refused(rejection, "", after)
         )
 
     def say_problem(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """The gang contradicts itself; what runs of it runs on."""
+        """Report that the gang's spec is invalid. Its running pods are unaffected."""
         self._say(
             gang,
             kubernetes_events.Reason.GANG_INVALID,
@@ -233,42 +233,42 @@ class GangReports:
         )
 
     def say_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
-        """No node has devices of the classes that the gang asks for yet, as in a cluster that scales from zero."""
+        """Report that no node publishes devices of the gang's DeviceClasses yet, as in a cluster that scales from zero."""
         why = "no node publishes any yet; if nodes have such devices, check that their driver is running"
         text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
         self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, text)
 
     def say_conflict(self, gang: tracked_gangs.TrackedGang, detail: str) -> None:
-        """Two hold the same device."""
+        """Report and log that other claims hold some of the gang's devices."""
         nodes = ", ".join(sorted({member.pod.node for member in gang.workload.members if member.pod.node}))
         log.warning("devices are not free", gang=gang.key, what=detail)
         text = f"other claims hold some of this gang's devices{f' on {nodes}' if nodes else ''}"
         self._say(gang, kubernetes_events.Reason.DEVICE_CONFLICT, status_reasons.DEVICE_CONFLICT, text)
 
     def say_not_bound_yet(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """Released pods are not bound yet, and kube-scheduler says why."""
+        """Report that the gang's ungated pods are not bound yet, with `problem` as the reason."""
         self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, problem)
 
     def say_bound(self, gang: tracked_gangs.TrackedGang) -> None:
-        """All pods are bound: what was said before does not hold any more."""
+        """Clear the gang's status message, because all its pods are bound."""
         behind = self.writer.records.behind
         if gang.set_message("") or gang.key in behind:
             behind.discard(gang.key)
             self._remark(gang, "", "")
 
     def record_again(self, gang: tracked_gangs.TrackedGang) -> None:
-        """The pods run on under another owner: the record goes with the one before."""
+        """Write the gang's GangPlacement again after a change of owner, because it is garbage-collected with the old owner."""
         if gang.status.recorded:
             plan = gang.plan
             self._until_written(f"record {gang.key}", lambda: self._restore(gang), lambda: gang.plan is plan)
 
     def say_short(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """The gang lacks some of its pods. Its status follows at once, its Events after `QUIET_S`."""
+        """Report that the gang lacks pods: at once in its status, and in an Event at most every `QUIET_S`."""
         self.lacking.add(gang.key)
         self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.INCOMPLETE, text)
 
     def say_not_started(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """The pods of the gang are bound, and none of them can start."""
+        """Report that the gang's pods are bound, but none of them can start."""
         self._say_seldom(gang, kubernetes_events.Reason.GANG_INCOMPLETE, status_reasons.NOT_STARTED, text)
 
     def _say_seldom(
@@ -279,7 +279,7 @@ class GangReports:
         text: str,
         about: MessageFacts = NO_FACTS,
     ) -> None:
-        """Say something in the status at once, and in an Event at most once in `QUIET_S` for each word."""
+        """Write a new message to the status at once, and to an Event at most every `QUIET_S` for each status reason `word`."""
         if gang.set_message(text, about):
             self._record_seldom(gang, reason, word, text)
             self._write_status(gang, word, text)
@@ -287,7 +287,7 @@ class GangReports:
     def _record_seldom(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, word: str, text: str
     ) -> None:
-        """Record an Event, or defer it if one with the same word was recorded within `QUIET_S`."""
+        """Record an Event, or defer it if the gang had one for the status reason `word` within `QUIET_S`."""
         if (gang.key, word) in self._quiet:
             self._quiet[gang.key, word] = gang, reason, text, _runs(gang)
             return
@@ -296,14 +296,17 @@ class GangReports:
         asyncio.get_running_loop().call_later(QUIET_S, self._end_quiet, gang.key, word)
 
     def _end_quiet(self, key: str, word: str) -> None:
-        """Record the deferred Event if it still holds. When a gang stops running, its status follows only after a while."""
+        """End a quiet period, and record its deferred Event unless the message has changed or the gang has stopped running.
+
+        The second check is needed because the status lags when a gang stops.
+        """
         if deferred := self._quiet.pop((key, word), None):
             gang, reason, text, ran = deferred
             if gang.status.message == text and (_runs(gang) or not ran):
                 self._record_seldom(gang, reason, word, text)
 
     def say_growth(self, gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None) -> None:
-        """Kueue asked whether a gang that runs has room for more pods."""
+        """Report the result of Kueue's request to grow a running gang by `more` pods. `refusal` is None if they fit."""
         text = gang_messages.grows(gang, more, refusal)
         gang.status.growth = text if refusal else ""
         if refusal is not None:
@@ -314,7 +317,7 @@ class GangReports:
             self._record(gang, kubernetes_events.Reason.GANG_PLANNED, text)
 
     def say_hidden(self, gang: tracked_gangs.TrackedGang, node: str) -> None:
-        """The gang has devices that are not published now; its record has the plan of an earlier leader, which stays."""
+        """Report that the gang can't be adopted until `node` publishes its devices. The previous leader's plan is preserved."""
         state = "runs" if any(member.pod.node for member in gang.workload.members) else "has its devices"
         text = f"the gang {state}; Muster manages it again when node {node} publishes its devices"
         if not gang.set_message(text):
@@ -325,7 +328,7 @@ class GangReports:
         self._remark(gang, status_reasons.DEVICES_NOT_PUBLISHED, text)
 
     def say_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str, quiet: bool = False) -> None:
-        """The gang has devices that its pods can't get yet; if `quiet`, only its status says so."""
+        """Report that the gang has reserved devices which its pods can't use yet. If `quiet`, record no Event."""
         self.lacking.add(gang.key)
         text = f"{KEPT}{obstacle}"
         if gang.set_message(text):
@@ -334,15 +337,15 @@ class GangReports:
                 self.record_reserved(gang, obstacle)
 
     def say_followed(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
-        """The gang runs, and nodes are kept for pods that its owner makes later."""
+        """Report that nodes are reserved for follower pods which the running gang's owner creates later."""
         self._say_news(gang, kubernetes_events.Reason.GANG_WAITING, status_reasons.RESERVED, text)
 
     def record_reserved(self, gang: tracked_gangs.TrackedGang, obstacle: str) -> None:
-        """What keeps the pods from their devices has lasted long enough for an Event."""
+        """Record an Event about the obstacle that keeps the gang's pods from using their reserved devices."""
         self._record(gang, kubernetes_events.Reason.GANG_WAITING, f"{KEPT}{obstacle}")
 
     def say_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Kueue was told that there is no room, and has not asked since; its Workload says why."""
+        """Report in the status that Kueue has not retried since the gang's admission check was declined."""
         text = f"waiting for Kueue to ask again, see its Workload; the last answer was {gang.status.message}"
         gang.set_message(text)
         self._write_status(gang, status_reasons.WAITS_FOR_KUEUE, text)
@@ -350,9 +353,9 @@ class GangReports:
     async def say_occupied(
         self, gang: tracked_gangs.TrackedGang, problem: str, grows: bool, quiet: bool = False
     ) -> None:
-        """Others still have the devices of the gang's plan; waits until that is said, since the plan is written next.
+        """Report that other pods still hold the gang's planned devices. If `quiet`, record no Event.
 
-        If `quiet`, only its status says so.
+        This awaits the status write, because the plan is written next.
         """
         text = f"waiting: {problem}"
         if not gang.set_message(text):
@@ -370,12 +373,12 @@ class GangReports:
                 await records.say(gang.workload, phase.ALLOCATING, status_reasons.DEVICES_IN_USE, text)
 
     def say_unbound(self, gang: tracked_gangs.TrackedGang, problem: str, follows: str = "") -> None:
-        """Pods were released and are not bound, and no owner would recreate them."""
+        """Report that ungated pods are still unbound, and are not evicted because no controller would recreate them."""
         text = f"{problem}; {follows}" if follows else problem
         self._say_news(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_BOUND, text)
 
     def say_not_released(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """The gang has its devices, but not all its pods could be released."""
+        """Report that the gang has its devices, but not all its pods could be ungated."""
         self._say(gang, kubernetes_events.Reason.GANG_NOT_BOUND, status_reasons.NOT_UNGATED, problem)
 
     def _say(
@@ -386,7 +389,7 @@ class GangReports:
         text: str,
         about: MessageFacts = NO_FACTS,
     ) -> None:
-        """Record an Event and write the status of the GangPlacement, unless the same was said last."""
+        """Record an Event and write the GangPlacement's status, unless the message is unchanged."""
         if not gang.set_message(text, about):
             return
         if reason is not kubernetes_events.Reason.GANG_WAITING or not self._inherit_status(gang, word):
@@ -394,7 +397,7 @@ class GangReports:
             self._write_status(gang, word, text)
 
     def _inherit_status(self, gang: tracked_gangs.TrackedGang, word: str) -> bool:
-        """Count the message of a waiting gang as written if an earlier leader has written it; return whether one has."""
+        """Return whether a previous leader already wrote this waiting gang's exact status, and if so treat it as written."""
         if gang.plan is not None or gang.lone or gang.state is not tracked_gangs.State.WAITING:
             return False
         if not self.writer.records.is_inherited(gang.workload, word, gang_statuses.message(gang)):
@@ -412,7 +415,10 @@ class GangReports:
         text: str,
         about: MessageFacts = NO_FACTS,
     ) -> None:
-        """Say something, with no Event where only numbers differ: they change with time, and with every node."""
+        """Report a message in the status, and in an Event only if more than its numbers have changed.
+
+        The numbers change with time and with every node.
+        """
         if _is_news(gang, text):
             self._say(gang, reason, word, text, about)
         elif gang.set_message(text, about):
@@ -437,7 +443,7 @@ class GangReports:
         )
 
     def _remark(self, gang: tracked_gangs.TrackedGang, word: str, text: str) -> None:
-        """Write the status of a gang whose plan stands."""
+        """Update the GangPlacement's status in the background without touching its plan, and recreate the object if missing."""
         gang.status.reason, gang.status.offer = word, None
         if gang.status.recorded:
             phase, plan, message = gang_statuses.phase(gang), gang.plan, gang_statuses.message(gang)
@@ -452,18 +458,17 @@ class GangReports:
             self._until_written(f"say {gang.key}", remark, holds)
 
     async def _restore(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Write the record of a gang with a plan, which has gone with its owner."""
+        """Recreate the GangPlacement of a gang with a plan, as after it was garbage-collected with its owner."""
         if gang.plan is not None:
             await gang_statuses.write_again(self.writer.records, gang)
 
     def _record(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str, routine: bool = False
     ) -> None:
-        """Record an Event on the owner, on the first pods, and on the inference pools that these serve.
+        """Record an Event on the gang's owner, its first pods, and the InferencePools that those pods serve.
 
-        Beside the owner, only one pod gets a `routine` Event: each costs the API server nearly as much as a binding.
-
-        Once the term has ended there is nothing to say: the next leader goes on with the gang.
+        A `routine` Event goes to the owner and one pod only, because each Event costs the API server nearly as much as
+        a binding. Nothing is recorded after leadership is lost.
         """
         if not self.writer.leads():
             return
@@ -485,11 +490,11 @@ class GangReports:
     def _until_written(
         self, name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]
     ) -> None:
-        """Do something that nothing waits for, again while the API server is too busy for it and it still holds."""
+        """Run a write in the background, retrying transient errors while `holds` returns True."""
         self._later(name, insist(name, job, holds))
 
     def _later(self, name: str, job: Coroutine[Any, Any, None]) -> None:
-        """Do something that nothing waits for; a failure is logged."""
+        """Run a write once in the background, and log a failure."""
 
         async def run() -> None:
             try:
@@ -514,7 +519,7 @@ class GangReports:
 
 
 async def insist(name: str, job: Callable[[], Coroutine[Any, Any, None]], holds: Callable[[], bool]) -> None:
-    """Do something, again while it still holds and the API server is too busy for it, or others write the same object."""
+    """Run `job`, retrying transient API errors and write conflicts every `AGAIN_S` while `holds` returns True."""
     while True:
         try:
             await job()
@@ -542,13 +547,16 @@ def _waiting(gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection, clos
 
 
 def _refused(rejection: reasons.Rejection, progress: str, after: str) -> tuple[str, MessageFacts]:
-    """Return a refusal between other words for an Event, which has no other place for the reason, and its facts."""
+    """Return the Event message for a rejection between `progress` and `after`, and its `MessageFacts`.
+
+    Unlike the status message, it includes the reason code, for which an Event has no separate field.
+    """
     status = f"{progress}{refusal_messages.message(rejection)}{after}"
     return f"{progress}{refusal_messages.text(rejection)}{after}", MessageFacts(rejection, progress, status=status)
 
 
 def _lacks_a_part(gang: tracked_gangs.TrackedGang) -> bool:
-    """Return whether room would not start a gang: it was evicted for good, or its status names what it still lacks."""
+    """Return whether free capacity would not start the gang, because it was evicted for good or is reported incomplete."""
     named = (
         not gang.workload.complete
         and gang.status.reason in (status_reasons.INCOMPLETE, status_reasons.ENDING)

@@ -1,4 +1,4 @@
-"""The status that the GangPlacement of a tracked gang has to have."""
+"""Derives the GangPlacement status of a tracked gang."""
 
 from scheduler.cluster import mirrored_objects, shared_claims, world
 from scheduler.lifecycle import tracked_gangs
@@ -7,15 +7,15 @@ from scheduler.writer import gang_placement, placement_writer, status_reasons
 
 
 def state(gang: tracked_gangs.TrackedGang) -> tracked_gangs.State:
-    """Return the state of a gang as people see it: one that can't be read before its devices are published waits."""
+    """Return the gang's state for display. A gang that is rejected only because its devices are unpublished is `WAITING`."""
     waits = gang.state is tracked_gangs.State.REJECTED and gang.workload.unpublished
     return tracked_gangs.State.WAITING if waits else gang.state
 
 
 def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
-    """Return how far a gang is; one that says what it lacks does not run by pods that are being deleted."""
+    """Return the gang's `status.phase`. A gang with a message and only terminating pods does not count as running."""
     if gang.state is tracked_gangs.State.REJECTED:
-        # Pods run on whose DeviceClass is deleted, for example; the reason says what is wrong.
+        # Pods may keep running, as when their DeviceClass is deleted. The status reason shows the problem.
         nodes = [member.pod.node for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
         runs = bool(nodes) and all(nodes) and gang.status.recorded and bool(gang.workload.problem)
         return gang_placement.Phase.RUNNING if runs else gang_placement.Phase(state(gang).value)
@@ -34,14 +34,14 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
 
 
 def message(gang: tracked_gangs.TrackedGang) -> str:
-    """Return the last message about a gang as its status has it."""
+    """Return the gang's latest message in the form that the GangPlacement's status uses."""
     return gang.status.about.status or gang.status.message
 
 
 def pod_counts(gang: tracked_gangs.TrackedGang, known: world.World) -> gang_placement.PodCounts:
-    """Count the pods that exist now: a lost pod stays in the plan until its replacement has devices.
+    """Count a gang's placed and desired pods from the cache, because lost pods stay in the plan until they are replaced.
 
-    A pod that shares the claim of a member counts as that member does.
+    A pod that shares a member's claim counts like that member.
     """
     workload, planned = gang.workload, gang.planned
     placed = sharing = 0
@@ -62,9 +62,10 @@ def pod_counts(gang: tracked_gangs.TrackedGang, known: world.World) -> gang_plac
 
 
 def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
-    """Return whether a gang needs all its pods, and one that was released has no node.
+    """Return whether a non-elastic gang has an ungated pod that is not bound.
 
-    The status is not written for each binding, so it could not follow an elastic gang to its minimum.
+    Elastic gangs are excluded, because the status is not updated for each binding and would miss when they reach their
+    minimum.
     """
     asked, members = gang.workload.gang, (member.pod for member in gang.workload.members)
     whole = asked is not None and asked.minimum == asked.size
@@ -72,7 +73,7 @@ def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
 
 
 async def write_again(records: placement_writer.PlacementWriter, gang: tracked_gangs.TrackedGang) -> None:
-    """Write a record that is gone, with what was said last; a plan that is being written brings its own."""
+    """Recreate a gang's missing GangPlacement with its latest status, unless a plan write in progress will do so."""
     if gang.state is tracked_gangs.State.WRITING or all(member.pod.gone for member in gang.workload.members):
         return
     if gang.plan is not None:

@@ -1,8 +1,7 @@
-"""InferencePools: which pools a pod serves, and who serves a pool.
+"""Matches pods to InferencePools, so that a model's owner sees the pods' Events on the pool.
 
-A pool says nothing about devices, size or topology. Its pods are placed as what they are besides: lone pods of a
-Deployment, replicas of a LeaderWorkerSet, gangs by annotation; `constraints.pool_replicas` has what the pool adds to that.
-Events about them are recorded on the pool as well, so that the owner of a model need not look for its pods.
+A pool specifies no devices, size or topology. Its pods are placed like any others: as standalone pods of a Deployment,
+replicas of a LeaderWorkerSet, or annotated gangs. `constraints.pool_replicas` has the rules that a pool adds.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,7 +17,7 @@ selects = served_pools.selects
 
 
 def serving(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[kubernetes_events.Subject, pods.Pod]]:
-    """Yield each pool that some of the pods serve, with the first of them."""
+    """Yield the Event subject of each InferencePool that selects any of `members`, with the first such pod."""
     seen = set()
     for pod in members:
         for (namespace, name), item in known.store["inferencepools"].items():
@@ -31,7 +30,7 @@ def serving(known: world.World, members: Iterable[pods.Pod]) -> Iterator[tuple[k
 
 
 def members(known: world.World, namespace: str, name: str) -> list[pods.Pod]:
-    """Return the pods that serve a pool, by name; none for a pool that does not exist."""
+    """Return the pods that an InferencePool selects, or nothing if the pool does not exist."""
     item = known.store["inferencepools"].get((namespace, name))
     if item is None:
         return []

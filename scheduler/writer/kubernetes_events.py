@@ -1,7 +1,7 @@
-"""Kubernetes Events: their reasons, their objects, and what is written of repeated ones; pure.
+"""Kubernetes Events: their reasons, subjects, deduplication and rate limits. This module does no I/O.
 
-Repeated Events become one with a series (``events.k8s.io/v1``). An object with too many Events gets none for a while; what is
-left out is counted.
+Repeated Events are merged into a series (``events.k8s.io/v1``). Events beyond an object's rate limit are dropped and
+counted.
 """
 
 import collections
@@ -21,17 +21,17 @@ NOTE_BYTES = 1024
 """Limit of the API for ``note``."""
 
 WINDOW_S = 1800.0
-"""Words that come again after so long are a new Event; the API server forgets an Event after an hour."""
+"""A message that repeats after this long starts a new Event. The API server deletes Events after an hour."""
 
 BURST, REFILL_S = 12, 20.0
-"""Events of one object: so many at once, then one in so many seconds."""
+"""The token bucket for the Events of one object: its size, and the seconds to refill one token."""
 
 REMEMBERED = 4096
-"""Series, and objects with a rate, that are kept in memory; the oldest go first."""
+"""The maximum number of series, and of token buckets, in memory. The oldest are dropped first."""
 
 
 class Reason(enum.Enum):
-    """Why an Event is recorded: the word that users filter by, whether it is a warning, and what was being done."""
+    """The reasons of Muster's Events. Each value holds the Event's `reason`, `type` and `action`."""
 
     GANG_PLANNED = ("GangPlanned", "Normal", "Planning")
     """The gang has a placement. The message gives its nodes, its topology domain and the predicted bandwidth.
@@ -222,7 +222,7 @@ class Reason(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The object that an Event is about; `namespace` "" for objects of the whole cluster."""
+    """The object that an Event is about. `namespace` is empty for cluster-scoped objects."""
 
     api_version: str
     kind: str
@@ -232,32 +232,28 @@ class Subject:
 
     @classmethod
     def pod(cls, pod: pods.Pod) -> "Subject":
-        """Return a pod as a subject."""
         return cls("v1", "Pod", pod.namespace, pod.name, pod.uid)
 
     @classmethod
     def claim(cls, claim: claims.Claim) -> "Subject":
-        """Return a claim as a subject."""
         return cls("resource.k8s.io/v1", "ResourceClaim", claim.namespace, claim.name, claim.uid)
 
     @classmethod
     def owner(cls, namespace: str, owner: pods.Owner) -> "Subject":
-        """Return an owner in its namespace as a subject."""
         return cls(owner.api_version, owner.kind, namespace, owner.name, owner.uid)
 
     @classmethod
     def placement(cls, namespace: str, name: str, uid: str) -> "Subject":
-        """Return a GangPlacement as a subject."""
         return cls(names.API_VERSION, names.KIND, namespace, name, uid)
 
     @property
     def place(self) -> str:
-        """Return the namespace of its Events."""
+        """Return the namespace for the object's Events, which is ``default`` for cluster-scoped objects."""
         return self.namespace or "default"
 
     @property
     def reference(self) -> dict[str, str]:
-        """Return it as an object reference."""
+        """Return the ObjectReference for an Event's `regarding` field."""
         fields = {"apiVersion": self.api_version, "kind": self.kind, "name": self.name, "uid": self.uid}
         return fields | ({"namespace": self.namespace} if self.namespace else {})
 
@@ -269,9 +265,9 @@ class Series:
     Attributes
     ----------
     name : str
-        Of the Event object; the same for the whole series.
+        The name of the Event object, which is the same for the whole series.
     first, last : float
-        Seconds of the epoch.
+        The Unix times of the first and the latest occurrence.
     """
 
     name: str
@@ -283,7 +279,7 @@ class Series:
     count: int = 1
 
     def body(self, instance: str) -> dict[str, Any]:
-        """Return the Event as it is created."""
+        """Return the Event object for a create request."""
         fields = {
             "apiVersion": API_VERSION,
             "kind": "Event",
@@ -300,12 +296,12 @@ class Series:
         return fields | (dict(self.change()) if self.count > 1 else {})
 
     def change(self) -> Mapping[str, Any]:
-        """Return what a repetition changes."""
+        """Return the merge patch that updates the Event's series count and last observed time."""
         return {"series": {"count": self.count, "lastObservedTime": timestamps.micro_timestamp(self.last)}}
 
 
 class Ledger:
-    """What was recorded, and how often. A series is kept by its digest: subjects and notes would take megabytes."""
+    """Deduplicates and rate-limits Events. Series are keyed by a hash, because subjects and notes would take megabytes."""
 
     def __init__(self, window_s: float = WINDOW_S, burst: int = BURST, refill_s: float = REFILL_S) -> None:
         self.window_s, self.burst, self.refill_s = window_s, burst, refill_s
@@ -314,9 +310,9 @@ class Ledger:
         self._rates: collections.OrderedDict[Subject, tuple[float, float]] = collections.OrderedDict()
 
     def record(self, subject: Subject, reason: Reason, note: str, now: float) -> Series | None:
-        """Return the Event to write now: a new one, or one whose series has grown; None for nothing.
+        """Count one occurrence of an Event, and return the series to write now, or None if it is rate-limited or skipped.
 
-        A series is written when its count reaches a power of two, so a loop of equal words costs few writes.
+        A series is written only when its count reaches a power of two, so a repeating message costs few writes.
         """
         note = _cut(note)
         key = _digest(subject, reason, note)
@@ -337,12 +333,12 @@ class Ledger:
         self._series.pop(_digest(series.subject, series.reason, series.note), None)
 
     def _affordable(self, subject: Subject, now: float) -> bool:
-        """Take one token of the subject's bucket, if there is one."""
+        """Take a token from the subject's rate limit bucket, and return whether one was available."""
         tokens, since = self._rates.get(subject, (float(self.burst), now))
         tokens = min(float(self.burst), tokens + (now - since) / self.refill_s)
         enough = tokens >= 1.0
         _remember(self._rates, subject, (tokens - enough, now))
-        while next(iter(self._rates.values()))[1] < now - self.burst * self.refill_s:  # full again, like a new one
+        while next(iter(self._rates.values()))[1] < now - self.burst * self.refill_s:  # drop refilled buckets
             self._rates.popitem(last=False)
         return enough
 
@@ -355,7 +351,7 @@ def _remember(cache: collections.OrderedDict[Any, Any], key: object, value: obje
 
 
 def _cut(note: str) -> str:
-    """Shorten a note to what the API takes, at the border of a character."""
+    """Truncate a note to `NOTE_BYTES` without splitting a UTF-8 character."""
     whole = note.encode()
     return note if len(whole) <= NOTE_BYTES else whole[: NOTE_BYTES - 3].decode(errors="ignore") + "..."
 
@@ -366,6 +362,6 @@ def _digest(subject: Subject, reason: Reason, note: str) -> bytes:
 
 
 def _name(subject: Subject, reason: Reason, note: str, now: float) -> str:
-    """Return a name that no other Event has; objects of two kinds may share a name."""
+    """Return a unique Event name, even if objects of different kinds have the same name."""
     text = "\0".join((subject.kind, subject.uid, reason.word, note, str(now)))
     return f"{subject.name[:200].rstrip('.-')}.{hashlib.sha256(text.encode()).hexdigest()[:16]}"

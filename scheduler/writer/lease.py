@@ -1,8 +1,8 @@
-"""Who leads: one Lease, taken by the first that sees it expire, renewed well before that, given back at the end.
+"""Leader election with a Lease, following client-go's rules.
 
-The rules are client-go's leader election: a candidate measures how long the holder's record has not changed on its own
-clock, so clocks need not agree. The official Python client has an election too; it runs in threads and does not return the
-number of transitions, by which plans are fenced here.
+A candidate measures on its own clock how long the Lease has been unchanged, so clocks need not agree. The official
+Python client's election is not used, because it runs in threads and does not expose `leaseTransitions`, which is the
+term number that fences plans.
 """
 
 import asyncio
@@ -17,35 +17,35 @@ from scheduler.common.apiserver import client, errors, paths, timestamps
 
 LEASE_S = 15
 RENEW_S = 10.0
-"""A leader that could not renew for so long stops leading: five seconds before any other may begin."""
+"""A leader steps down if it can't renew for this long, five seconds before another replica may take over."""
 
 RETRY_S = 2.0
 
 SOON_S = 0.5
-"""A busy server is asked again no sooner than this, whatever it says."""
+"""The minimum delay before retrying a busy API server, regardless of its Retry-After."""
 
 log = structlog.get_logger()
 
 
 class Lost(Exception):
-    """This process leads no more."""
+    """This process has lost the Lease and is no longer the leader."""
 
 
 @dataclass(slots=True, eq=False)
 class Lease:
-    """A candidate for one Lease.
+    """A candidate in the leader election for one Lease.
 
     Parameters
     ----------
     identity : str
-        Of this process; unique.
+        The unique name of this process.
 
     Attributes
     ----------
     term : int
-        Transitions of the Lease when this process began to lead: greater than that of every leader before.
+        The Lease's `leaseTransitions` when this process became the leader. It exceeds that of every previous leader.
     until : float
-        Nothing may be written after this time of `clock`, unless the Lease is renewed before.
+        The time of `clock` after which no write is allowed, unless the Lease is renewed first.
     """
 
     api: client.Client
@@ -78,26 +78,28 @@ class Lease:
             await self.sleep(self.retry_s)
 
     def held(self) -> bool:
-        """Return whether this process may write: by its own clock, which goes on while it is stopped."""
+        """Return whether this process still holds the Lease by its local clock, which keeps running while it is paused."""
         return self.clock() < self.until
 
     async def latest(self, term: int) -> bool:
-        """Return whether no leader has come after this process in a term: by the API server, and not by any clock."""
+        """Read the Lease from the API server, and return whether this process still holds it with term number `term`."""
         spec = (await self.api.get(self._path())).get("spec") or {}
         return (spec.get("holderIdentity"), spec.get("leaseTransitions")) == (self.identity, term)
 
     async def keep(self, check: Callable[[], None] = lambda: None) -> None:
-        """Renew for ever: with one request where nobody else has written, and again soon where the server is busy.
+        """Renew the Lease until cancelled.
+
+        A renewal normally takes one request, and is retried sooner if the server is busy.
 
         Parameters
         ----------
         check : callable
-            Called before each renewal; raises `Lost` if this process should not lead on.
+            Called before each renewal. It raises `Lost` if this process should step down.
 
         Raises
         ------
         Lost
-            Another process holds it, or it could not be renewed in time.
+            Another process holds the Lease, or it could not be renewed in time.
         """
         renewed, pause_s = self.clock(), self.retry_s
         while True:
@@ -118,9 +120,9 @@ class Lease:
                     pause_s = min(pause_s, max(error.retry_after_s, SOON_S))
 
     async def release(self) -> None:
-        """Let the next one lead at once.
+        """Give up the Lease, so that another replica can lead at once.
 
-        A renewal that was cancelled may have been written: then the Lease has another version, and is read again.
+        A cancelled renewal may still have been written, so the Lease is read again after a conflict.
         """
         self.until = 0.0
         if self.holder != self.identity:
@@ -136,10 +138,10 @@ class Lease:
         self.holder = ""
 
     async def _try(self, again: bool = False) -> bool:
-        """Read the Lease; take or renew it where that is allowed.
+        """Read the Lease, acquire or renew it if that is allowed, and return whether this process now holds it.
 
-        A conflict of a leader's renewal may be with itself: where an answer is lost, the HTTP client asks once more. Then
-        the Lease says who holds it.
+        A renewal can conflict with itself, because the HTTP client retries after a lost response. The Lease is then
+        read once more.
         """
         try:
             item = await self.api.get(self._path())
@@ -160,7 +162,10 @@ class Lease:
         return mine and not again and await self._try(again=True)
 
     async def _create(self) -> bool:
-        """Create the Lease. One that was deleted has to expire first: its holder may lead on, and a renewal restores it."""
+        """Create the Lease and return whether that worked.
+
+        A deleted Lease must expire first, because its holder may still lead, and a renewal restores it.
+        """
         term = max(self.term, int(self._record[2] or 0) if self._record else 0)
         if self._version:
             self._version, self._record, self._seen = "", ("", None, term), self.clock()

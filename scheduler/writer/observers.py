@@ -19,55 +19,55 @@ from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import timelines
 
 BOUND = "pods"
-"""The kind whose changes show bindings."""
+"""The mirror store whose changes show that pods were bound."""
 
 WRITE = "write"
-"""The stage that all others of a plan are in."""
+"""The name of the stage that contains all other stages of writing a plan."""
 
 
 class Listener:
-    """What is notified; each method may be left as it is, which does nothing."""
+    """The base class for receivers of the observer's notifications. Every method does nothing by default."""
 
     def turned(self, seconds: float) -> None:
-        """A turn of the loop has ended."""
+        """Handle the end of a control loop iteration that took `seconds`."""
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
-        """The machine has answered an event."""
+        """Handle a decision: the decision machine took `seconds` to answer `event` with the effects `follows`."""
 
     def planned(self, timeline: timelines.Timeline, effect: effects.Start | effects.Refill, seconds: float) -> None:
-        """A gang was given its devices; the decision took `seconds`."""
+        """Handle the placement of a gang, whose decision took `seconds`."""
 
     def waits(self, timeline: timelines.Timeline, effect: effects.Wait | effects.Reject) -> None:
-        """The machine said why a gang does not start."""
+        """Handle the decision that a gang must wait or is rejected."""
 
     def began(self, timeline: timelines.Timeline, name: str) -> None:
-        """Part of the writing of a gang begins."""
+        """Handle the start of the stage `name` of writing a gang's plan."""
 
     def stage(self, timeline: timelines.Timeline, name: str, began: float, ended: float, problem: str) -> None:
-        """Part of the writing of a gang has ended, in seconds of the monotonic clock; "" for no problem."""
+        """Handle the end of a stage of writing a plan. The times are monotonic, and `problem` is empty on success."""
 
     def written(self, timeline: timelines.Timeline, seconds: float) -> None:
-        """All pods of a gang were released, so long after it was complete."""
+        """Handle the ungating of all pods of a gang, `seconds` after the gang became complete."""
 
     def bound(self, timeline: timelines.Timeline, seconds: float) -> None:
-        """The last pod of a gang has its node, so long after it was complete."""
+        """Handle the binding of a gang's last pod, `seconds` after the gang became complete."""
 
     def failed(self, timeline: timelines.Timeline, problem: str) -> None:
-        """A plan could not be written."""
+        """Handle a failure to write a gang's plan."""
 
     def ended(self, timeline: timelines.Timeline) -> None:
-        """A gang is tracked no more."""
+        """Handle the end of a gang's timeline, because the gang was evicted or is no longer tracked."""
 
     def fenced(self) -> None:
-        """A write was refused because this process does not lead any more."""
+        """Handle a write that was refused because this process is no longer the leader."""
 
     def recovered(self, plans: int) -> None:
-        """Unfinished plans of a leader before were finished or undone."""
+        """Handle the recovery of a previous leader's unfinished plans. `plans` is their number."""
 
 
 @dataclass(slots=True, eq=False)
 class Stage:
-    """Part of the writing of a gang, from the beginning of a block to its end."""
+    """A context manager that times one stage of writing a gang's plan and notifies the listeners."""
 
     timeline: timelines.Timeline | None
     name: str
@@ -99,17 +99,17 @@ class Stage:
 
 @dataclass(slots=True, eq=False)
 class Observer:
-    """Keeps the timelines of one term.
+    """Maintains the timeline of each gang during one term, and forwards the leader's activity to listeners.
 
     Parameters
     ----------
     trace : callable
-        Returns the traceparent of a gang, "" for none.
+        Returns the traceparent of a gang, or "".
 
     Attributes
     ----------
     by_gang : dict of key to Timeline
-        Those of the gangs that are tracked.
+        The timelines of the tracked gangs.
     """
 
     listeners: tuple[Listener, ...] = ()
@@ -118,7 +118,7 @@ class Observer:
     _gang_of: dict[str, str] = field(default_factory=dict)
 
     def turned(self, seconds: float) -> None:
-        """A turn of the loop has ended."""
+        """Notify the listeners that a control loop iteration has ended after `seconds`."""
         for listener in self.listeners:
             listener.turned(seconds)
 
@@ -127,7 +127,7 @@ class Observer:
         self.by_gang.setdefault(gang.key, timelines.Timeline(gang.key, time.monotonic()))
 
     def completed(self, gang: tracked_gangs.TrackedGang) -> None:
-        """All members of a gang are there, and none of them is about to go; with a new pod the time begins anew."""
+        """Record when a gang became complete, unless a pod is terminating. A new pod resets that time."""
         timeline = self.by_gang.get(gang.key)
         if timeline is None or any(member.pod.deleting for member in gang.workload.members):
             return
@@ -138,7 +138,7 @@ class Observer:
         timeline.members = members
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
-        """The machine has answered an event."""
+        """Notify the listeners of a decision, and update the timelines of the affected gangs."""
         for listener in self.listeners:
             listener.decided(event, follows, seconds)
         for effect in follows:
@@ -147,7 +147,7 @@ class Observer:
                 self._effect(timeline, effect, seconds)
 
     def writing(self, gang: tracked_gangs.TrackedGang, new: plans.Plan) -> None:
-        """A plan is about to be written."""
+        """Record that a plan is about to be written, and start tracking the binding of its pods."""
         timeline = self.by_gang.get(gang.key)
         if timeline is None:
             return
@@ -163,11 +163,11 @@ class Observer:
         self._gang_of.update(dict.fromkeys(timeline.pending, gang.key))
 
     def stage(self, key: str, name: str) -> "Stage":
-        """Measure part of the writing of a gang; what is logged in the whole of it names gang and trace."""
+        """Return a context manager that times a stage of a plan write. The `WRITE` stage adds the gang and trace to logs."""
         return Stage(self.by_gang.get(key), name, self.listeners, self.trace)
 
     def written(self, gang: tracked_gangs.TrackedGang) -> None:
-        """All pods of a gang were released."""
+        """Record that all pods of a gang were ungated, and notify the listeners."""
         timeline = self.by_gang.get(gang.key)
         if timeline is None or timeline.written is not None:
             return
@@ -177,14 +177,14 @@ class Observer:
         self._settle(timeline)
 
     def failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
-        """A plan could not be written."""
+        """Notify the listeners that a gang's plan could not be written."""
         timeline = self.by_gang.get(gang.key)
         if timeline is not None:
             for listener in self.listeners:
                 listener.failed(timeline, problem)
 
     def ended(self, key: str) -> None:
-        """A gang is tracked no more."""
+        """Drop a gang's timeline and notify the listeners."""
         timeline = self.by_gang.pop(key, None)
         if timeline is not None:
             self._forget(timeline)
@@ -192,17 +192,17 @@ class Observer:
                 listener.ended(timeline)
 
     def fenced(self) -> None:
-        """A write was refused because this process does not lead any more."""
+        """Notify the listeners that a write was refused because this process is no longer the leader."""
         for listener in self.listeners:
             listener.fenced()
 
     def recovered(self, plans: int) -> None:
-        """Unfinished plans of a leader before were finished or undone."""
+        """Notify the listeners of how many unfinished plans of a previous leader were completed or rolled back."""
         for listener in self.listeners:
             listener.recovered(plans)
 
     def changed(self, change: mirror.Change) -> None:
-        """An object changed in the mirror; a pod of ours that has its node now is bound."""
+        """Update a gang's timeline if a change in the mirror shows that one of its planned pods is bound."""
         if change.kind != BOUND or change.after is None or not change.after.node:
             return
         key = self._gang_of.pop(change.after.uid, None)
@@ -224,12 +224,11 @@ class Observer:
                     listener.waits(timeline, effect)
             case effects.Evict():
                 self.ended(timeline.key)
-                self.by_gang[timeline.key] = timelines.Timeline(
-                    timeline.key, time.monotonic()
-                )  # the pods are recreated
+                # The recreated pods start a new timeline.
+                self.by_gang[timeline.key] = timelines.Timeline(timeline.key, time.monotonic())
 
     def _settle(self, timeline: timelines.Timeline) -> None:
-        """Notify once that a gang is bound: released, and each pod on its node."""
+        """Notify the listeners, once, when all pods of a gang are ungated and bound."""
         if timeline.written is None or timeline.pending or timeline.bound is not None:
             return
         timeline.bound = max(timeline.written, timeline.last_bound)

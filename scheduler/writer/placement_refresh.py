@@ -16,12 +16,12 @@ from scheduler.writer.kubernetes_events import Reason
 DELAY_S = 5.0
 
 ADVICE = frozenset({Reason.ANNOTATION_NOT_READ, Reason.LEVEL_MISSING, Reason.NO_GANG, Reason.WHOLE_GPU_ASKED})
-"""Events about a manifest. They belong to the workload, and gangs that start at once get them too."""
+"""Events about a manifest, which are not copied to the GangPlacement. Even gangs that start at once get them."""
 
 
 @dataclass(slots=True, eq=False)
 class PlacementRefresh:
-    """The delayed writes of one leader.
+    """Updates the pod counts of GangPlacements and copies Events to them, after a delay.
 
     Parameters
     ----------
@@ -46,12 +46,12 @@ class PlacementRefresh:
         self.writer.records.counts = self._counts
 
     def schedule(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Compare a gang with its GangPlacement after the delay."""
+        """Schedule a refresh of the gang's GangPlacement in `DELAY_S`, unless one is pending."""
         if (gang.status.recorded or not gang.lone) and gang.key not in self._timers:
             self._timers[gang.key] = asyncio.get_running_loop().call_later(DELAY_S, self._refresh, gang.key)
 
     def copy_event(self, gang: tracked_gangs.TrackedGang, reason: Reason, text: str) -> None:
-        """Record an Event of a gang on its GangPlacement too; of several with one reason, only the last."""
+        """Queue a gang's Event for delayed recording on its GangPlacement. Only the latest Event of each reason is copied."""
         if reason in ADVICE or (gang.lone and not gang.status.recorded):
             return
         if reason is Reason.GANG_PLANNED and not gang.status.has_own_events:
@@ -63,7 +63,7 @@ class PlacementRefresh:
         self.schedule(gang)
 
     def close(self) -> None:
-        """Drop what is pending; the next leader compares the counts again."""
+        """Cancel all pending refreshes. The next leader checks the pod counts again."""
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()

@@ -16,11 +16,11 @@ from scheduler.workloads import observed_gangs, plans
 from scheduler.writer import fenced_client, gang_placement, status_reasons, write_order
 
 SIZE = 1_400_000
-"""Bytes of a record that are written: etcd takes 1.5 MiB in one request, and the status comes on top."""
+"""The maximum size of a GangPlacement without its status, in bytes. etcd accepts 1.5 MiB in one request."""
 
 
 class Shown(NamedTuple):
-    """The UID of a record, and the pod counts in its status."""
+    """The UID of a GangPlacement, and the pod counts in its status."""
 
     uid: str
     counts: gang_placement.PodCounts | None
@@ -28,29 +28,29 @@ class Shown(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class PlacementWriter:
-    """The records of one leader.
+    """Creates, updates and deletes GangPlacements for the leader.
 
     Attributes
     ----------
     queued_s : callable
-        Finds when a gang was queued, by its key.
+        Returns when a gang was queued, given its key.
     lasts_s : callable
-        Finds the run time by which it is due.
+        Returns the expected run time that determines a gang's deadline.
     counts : callable
-        Finds its pod counts; without them, the status counts the plan.
+        Returns a gang's pod counts, or None to count the pods of its plan.
     shown : dict of gang key to Shown
-        As of the last status that was written or listed.
+        The state of each object when its status was last written or listed.
     inherited : dict of gang key to Queued
-        What the records said of that when this leader began.
+        The queue positions that were stored when this leader began.
     forecast : set of gang key
-        Those whose records had an expected start then.
+        The gangs that had an estimated start time when this leader began.
     exceeded : dict of gang key to (str, float)
-        As in the life cycle's context, which shares it.
+        The same dictionary as the life cycle's `Context.exceeded`.
     behind : set of gang key
-        Those whose pods were released, and whose status could not be made to say so.
+        Gangs whose pods were ungated, but whose status could not be set to Running.
     _waiting : dict of gang key to bytes
-        The records without a plan, as the API server last answered this leader. The next write names that version and needs
-        no read before it: if anybody else has written since, it is refused, and repeated after a read.
+        The last seen version of each GangPlacement without a plan. The next write uses that resourceVersion without a
+        read, and reads only after a conflict.
     """
 
     api: fenced_client.FencedClient
@@ -68,7 +68,7 @@ class PlacementWriter:
     _waiting: dict[str, bytes] = field(default_factory=dict, init=False)
 
     def note_statuses(self, listed: Iterable[JsonDict]) -> None:
-        """Remember what an earlier leader has written into records without a plan."""
+        """Store fingerprints of a previous leader's GangPlacements without a plan, to avoid rewriting them unchanged."""
         for item in listed:
             key = f"{item['metadata']['namespace']}/{item['metadata']['name']}"
             self._statuses[key] = gang_placement.fingerprint(item, item.get("status") or {})
@@ -81,7 +81,7 @@ class PlacementWriter:
             self.shown[key] = Shown(metadata["uid"], gang_placement.read_counts(item))
 
     def is_inherited(self, gang: observed_gangs.ObservedGang, reason: str, text: str) -> bool:
-        """Return whether an earlier leader has written the very record that `say` would for a waiting gang; True only once."""
+        """Return whether a previous leader already wrote exactly this status for a waiting gang. It is True at most once."""
         written = self._statuses.pop(gang.identity.key, None)
         if written is None:
             return False
@@ -90,15 +90,15 @@ class PlacementWriter:
         return written == gang_placement.fingerprint(body, status)
 
     def forget_status(self, key: str) -> None:
-        """Take note that this leader writes the record of a gang."""
+        """Discard the fingerprint of the previous leader's status, because this leader is about to overwrite it."""
         self._statuses.pop(key, None)
 
     def forget_gone(self, gangs: Container[str]) -> None:
-        """Forget the records of all but some gangs."""
+        """Drop the cached GangPlacements of all gangs that are not in `gangs`."""
         self._waiting = {key: record for key, record in self._waiting.items() if key in gangs}
 
     async def write(self, gang: observed_gangs.ObservedGang, new: plans.Plan) -> JsonDict:
-        """Write a plan down, and return its record; raises `fenced_client.Refused` for one that no object can hold."""
+        """Store a plan in the gang's GangPlacement and return the object. Raise `fenced_client.Refused` if it is too large."""
         body = self._body(gang, new)
         _check_size(body, len(new.pods))
         async with self._turn(gang.identity):
@@ -114,7 +114,7 @@ class PlacementWriter:
         text: str,
         offered: JsonDict | None = None,
     ) -> None:
-        """Write the state of a gang without a plan, and what would let it start."""
+        """Create or update the GangPlacement and status of a gang without a plan. `offered` becomes `status.offer`."""
         async with self._turn(gang.identity, urgent=phase is gang_placement.Phase.ALLOCATING):
             body, item = self._body(gang, None), self._take_waiting(gang.identity)
             if item is not None and _with_body(item, body) == item:
@@ -127,7 +127,7 @@ class PlacementWriter:
             self._keep_waiting(gang.identity, await self._update_status(item, phase, reason, text, offered))
 
     async def finish(self, gang: observed_gangs.ObservedGang) -> None:
-        """Delete the record of a gang that is gone: as it was read, so that a late request takes no later plan away."""
+        """Delete an ended gang's GangPlacement, with preconditions so that a delayed request can't delete a newer plan."""
         self.behind.discard(gang.identity.key)
         async with self._turn(gang.identity):
             self.shown.pop(gang.identity.key, None)
@@ -149,13 +149,7 @@ class PlacementWriter:
         )
 
     async def read(self, identity: observed_gangs.Identity) -> JsonDict | None:
-        """Return a record, None where there is none.
-
-        Raises
-        ------
-        Fenced
-            It has the plan of a later leader.
-        """
+        """Return a gang's GangPlacement, or None. Raise `Fenced` if it has the plan of a later leader."""
         try:
             record: JsonDict = await self.api.get(_path(identity))
         except errors.NotFound:
@@ -168,7 +162,7 @@ class PlacementWriter:
     async def remark(
         self, identity: observed_gangs.Identity, phase: gang_placement.Phase, reason: str, text: str
     ) -> bool:
-        """Say something about a gang whose plan stands; return whether it has a record."""
+        """Update only the status of a gang's GangPlacement, and return whether the object exists."""
         async with self._turn(identity):
             record = await self.read(identity)
             if record is not None:
@@ -176,7 +170,7 @@ class PlacementWriter:
         return record is not None
 
     async def expect(self, identity: observed_gangs.Identity, times: JsonDict | None) -> None:
-        """Write when a gang is expected to start, unless it has a plan by now; None takes the times away."""
+        """Write a gang's estimated start to `status.starts`, unless it has a plan by now. None clears the field."""
         async with self._order.turn(identity.key, urgent=False):
             if record := self._take_waiting(identity):
                 with contextlib.suppress(errors.Conflict, errors.NotFound):
@@ -187,7 +181,7 @@ class PlacementWriter:
                 self._keep_waiting(identity, await self._patch_status(record, {"starts": times}))
 
     async def update_counts(self, identity: observed_gangs.Identity) -> None:
-        """Write the pod counts alone, unless a status has brought them meanwhile."""
+        """Update the pod counts in a GangPlacement's status if they are outdated."""
         async with self._order.turn(identity.key, urgent=False):
             record, counts = await self.read(identity), self.counts(identity.key)
             if record is None or counts is None:
@@ -201,7 +195,7 @@ class PlacementWriter:
             self.shown[identity.key] = Shown(record["metadata"]["uid"], counts)
 
     async def clear(self, identity: observed_gangs.Identity, why: str) -> None:
-        """Take the plan off a record."""
+        """Remove the plan from a GangPlacement, and set its status to RolledBack with the message `why`."""
         async with self._turn(identity):
             for _ in range(fenced_client.TRIES):
                 record = await self.read(identity)
@@ -220,9 +214,9 @@ class PlacementWriter:
     async def update_status(
         self, item: JsonDict, phase: gang_placement.Phase, reason: str, text: str, offered: JsonDict | None = None
     ) -> JsonDict:
-        """Write the status of a record that was just read or written, unless it says something else by now.
+        """Write the status of the GangPlacement `item` unless its spec has changed since, and return the object.
 
-        A plan goes on without its status, so a record that changes under every try is no failure.
+        Persistent conflicts are not an error, because a plan can proceed without its status.
         """
         try:
             return await self._update_status(item, phase, reason, text, offered)
@@ -247,7 +241,7 @@ class PlacementWriter:
         )
 
     async def _patch_status(self, item: JsonDict, status: JsonDict) -> JsonDict:
-        """Merge a status into one version of a record, with the pod counts of this moment."""
+        """Patch a GangPlacement's status and current pod counts, conditional on the resourceVersion of `item`."""
         key = _identity(item).key
         if (counts := self.counts(key)) is not None:
             status = status | counts.fields()
@@ -258,11 +252,11 @@ class PlacementWriter:
         return written
 
     def _keep_waiting(self, identity: observed_gangs.Identity, item: JsonDict) -> None:
-        item["metadata"].pop("managedFields", None)  # half of the record, and the server keeps its own
+        item["metadata"].pop("managedFields", None)  # half of the object's size, and the server keeps its own
         self._waiting[identity.key] = orjson.dumps(item)
 
     def _take_waiting(self, identity: observed_gangs.Identity) -> JsonDict | None:
-        """Return the last known version of a record without a plan, and forget it: a write may fail in an unknown state."""
+        """Pop the cached GangPlacement of a waiting gang. It is removed because the next write's outcome may be unknown."""
         known = self._waiting.pop(identity.key, None)
         return orjson.loads(known) if known else None
 
@@ -277,7 +271,7 @@ class PlacementWriter:
         return body
 
     async def _put(self, body: JsonDict, known: JsonDict | None) -> JsonDict:
-        """Create a record, or replace it; the first try is made without a read, over the `known` version if there is one."""
+        """Create or replace a GangPlacement. The first attempt skips the read, and uses the cached version if one is given."""
         identity = _identity(body)
         for turn in range(fenced_client.TRIES):
             record = await self.read(identity) if turn else known
@@ -293,14 +287,14 @@ class PlacementWriter:
 
     @contextlib.asynccontextmanager
     async def _turn(self, identity: observed_gangs.Identity, urgent: bool = True) -> AsyncIterator[None]:
-        """Hold the lock of a record: what is said of a gang must not overwrite a plan that is written meanwhile."""
+        """Hold the write lock of a GangPlacement, so that a status update can't overwrite a concurrently written plan."""
         self.forget_status(identity.key)
         async with self._order.turn(identity.key, urgent):
             yield
 
 
 def _with_body(record: JsonDict, body: JsonDict) -> JsonDict:
-    """Return a record with the spec and the owners of a body; what others have in its metadata stays."""
+    """Return `record` with the spec and metadata of `body`, preserving metadata that others have added."""
     metadata = record["metadata"] | body["metadata"]
     if notes := body["metadata"].get("annotations"):
         metadata["annotations"] = (record["metadata"].get("annotations") or {}) | notes

@@ -1,10 +1,10 @@
-"""Writes a plan: the record first, then the claims, then the pods; or takes back what it wrote.
+"""Writes a plan to the GangPlacement, the claims and the pods, in that order, and rolls it back on failure.
 
-Round trips one after the other, however large the gang: 1 for the record, 2 for the claims, 1 for the pods, 1 for the
-last status. A lone pod has no record: one claim can't be half allocated, and our stamp on it does what a record is for
-(ADR 0007).
+The number of sequential round trips does not depend on the gang's size: 1 for the GangPlacement, 2 for the claims, 1
+for the pods and 1 for the final status. A standalone pod has no GangPlacement, because a single claim can't be half
+allocated and the term annotation on the claim serves for recovery (ADR 0007).
 
-Why a paused leader can't spoil what its successor did: see `scheduler.writer.fenced_client`.
+`scheduler.writer.fenced_client` explains why a paused leader can't interfere with the next one.
 """
 
 import asyncio
@@ -39,9 +39,9 @@ class StartFailed(Exception):
     Attributes
     ----------
     stands : Plan or None
-        The plan in force: this one if it can only be completed, or the one before.
+        The plan that now applies: the new plan if it can no longer be rolled back, otherwise the previous one.
     unreleasable : bool
-        The API server refuses to release any of the pods, maybe for good.
+        Whether the API server refused to ungate every pod, possibly permanently.
     """
 
     def __init__(self, detail: str, stands: plans.Plan | None = None, unreleasable: bool = False) -> None:
@@ -51,28 +51,27 @@ class StartFailed(Exception):
 
 
 FAILED = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
-"""How a write of a plan fails; `fenced_client.Fenced` is not among them, because nothing may be taken back then."""
+"""The errors of a failed plan write. `fenced_client.Fenced` is excluded, because a former leader must not roll back."""
 
 
 @dataclass(slots=True, eq=False)
 class PlanWriter:
-    """Writes plans for one leader.
+    """Writes plans to the API server for one leadership term.
 
     Parameters
     ----------
     leads : callable
-        Whether this process still leads; asked before each write.
+        Returns whether this process still leads. It is called before each write.
     seen : callable
         Finds a pod in the mirror.
     conditions : callable
         Finds the binding conditions of a device.
     latest : callable
-        Asks whether no leader has come after this one.
+        Checks that no later leader exists.
     obstacle : callable
-        Says why the pods of a plan must not be ungated after all, "" for nothing; asked once the record is written.
+        A last check before ungating. It returns a reason to abort the plan, or "".
     caught_up : callable, optional
-        Returns a mirror that does not run, once it has all that was written before the call. Recovery reads that in place
-        of lists.
+        Returns a stopped mirror that reflects all writes before the call. Recovery reads it instead of listing.
     """
 
     api: client.Client
@@ -100,12 +99,12 @@ class PlanWriter:
         self.records = placement_writer.PlacementWriter(self.fenced, self.observer.trace)
 
     async def start(self, gang: observed_gangs.ObservedGang, new: plans.Plan, before: plans.Plan | None) -> None:
-        """Write a plan whole.
+        """Store the plan `new` in the GangPlacement, then allocate the claims of the pods not in `before` and ungate them.
 
         Raises
         ------
         StartFailed
-            It was rolled back, unless a pod was released or the API server could not be reached.
+            The plan was rolled back, unless a pod was already ungated or the API server was unreachable.
         """
         had = {pod.uid for pod in before.pods} if before else set()
         fresh = [pod for pod in new.pods if pod.uid not in had]
@@ -126,12 +125,9 @@ class PlanWriter:
         await self.say_running(item)
 
     async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
-        """Write the plan of a lone pod, which has one claim or none.
+        """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.
 
-        Parameters
-        ----------
-        claim : Claim or None
-            Its claim as the mirror has it.
+        `claim` is the mirror's copy of the claim.
 
         Raises
         ------
@@ -152,12 +148,13 @@ class PlanWriter:
         await self._release_all(new, new.pods, functools.partial(self._take_back_lone, new))
 
     async def resume(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
-        """Write what is missing of a plan whose record exists, or that was found in its claims.
+        """Finish a partly written plan by allocating the claims of its `pending` pods and ungating them.
 
         Raises
         ------
         StartFailed
-            It was undone if no pod was released yet. Otherwise all was done that can be, and `stands` is the plan.
+            If no pod was ungated yet, the plan was rolled back. Otherwise as much as possible was written, and `stands`
+            is the plan.
         """
         pending = list(pending)
         try:
@@ -176,12 +173,12 @@ class PlanWriter:
             await self.say_running(item)
 
     async def undo(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
-        """Take back the devices of a plan that no pod uses, then take the plan off its record.
+        """Deallocate the unused claims of the `planned` pods, then remove the plan from its GangPlacement.
 
         Raises
         ------
         StartFailed
-            The API server could not be reached: the plan stands.
+            The rollback failed, so the plan still applies.
         """
         with _rolling_back(whole, why):
             await self.claims.take_back(whole.identity.namespace, planned)
@@ -199,7 +196,7 @@ class PlanWriter:
         fresh: list[plans.PlannedPod],
         why: str,
     ) -> None:
-        """Leave no claim of the fresh pods, and no plan that the next leader would resume."""
+        """Deallocate the `fresh` pods' claims and revert the GangPlacement to `before`, so that no later leader resumes `new`."""
         with self.observer.stage(new.identity.key, "rollback"):
             if before is None:
                 await self.undo(new, fresh, why)
@@ -210,7 +207,7 @@ class PlanWriter:
                 await self.records.update_status(record, gang_placement.Phase.RUNNING, "", why)
 
     async def _allocating(self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]) -> JsonDict:
-        """Allocate, and write that into the status at the same time; return only when both have ended, even if one fails."""
+        """Allocate the claims and concurrently set the phase to Allocating. Wait for both, even if one fails."""
         if not any(pod.claims for pod in new.pods):
             return item  # there is nothing to allocate, and the status that follows the ungating is moments away
         updating = self.records.update_status(item, gang_placement.Phase.ALLOCATING, "", "")
@@ -228,7 +225,7 @@ class PlanWriter:
         undo: Callable[[str], Awaitable[None]],
         before: plans.Plan | None = None,
     ) -> None:
-        """Release pods. Where each is refused, `undo` takes the plan back: others would wait in vain for its devices."""
+        """Ungate the `planned` pods. If all are denied, call `undo`, so that the plan's devices do not stay blocked."""
         try:
             with self.observer.stage(whole.identity.key, "release"):
                 await self.pods.release_all(whole, planned)
@@ -240,7 +237,7 @@ class PlanWriter:
             raise StartFailed(why, before, unreleasable=True) from error
 
     async def say_running(self, item: JsonDict) -> None:
-        """Write into the status that all pods were released; the gang runs even if that fails."""
+        """Set a GangPlacement's phase to Running. A failure is only noted for a later retry, since the gang runs anyway."""
         key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
         try:
             with self.observer.stage(key, "status"):
@@ -253,7 +250,7 @@ class PlanWriter:
 
 @contextlib.contextmanager
 def _rolling_back(plan: plans.Plan, why: str) -> Iterator[None]:
-    """Report a rollback that fails as a plan that stands."""
+    """Turn an error during a rollback into a `StartFailed` that reports `plan` as still applying."""
     try:
         yield
     except (*FAILED, fenced_client.Fenced) as error:

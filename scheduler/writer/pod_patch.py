@@ -1,4 +1,4 @@
-"""What a plan changes of a pod: the one node that it may run on, its rank and devices, and the gate."""
+"""The changes that a plan makes to a pod: node affinity, annotations for rank and devices, and removal of the gate."""
 
 from collections.abc import Mapping, Sequence
 
@@ -9,10 +9,10 @@ from scheduler.workloads import plans
 
 
 def release(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
-    """Pin a pod of a gang of so many and take our gate off, in place.
+    """Annotate a pod object with its plan, pin it to its node and remove Muster's gate, all in place.
 
-    A pod that was never gated by us keeps its spec, which can't be changed any more: the taint of our devices keeps
-    kube-scheduler from choosing others for it, and its allocated claims admit the planned node only.
+    The spec of a pod without the gate is immutable and stays unchanged. The device taint stops kube-scheduler from
+    choosing other devices for it, and its allocated claims allow only the planned node.
     """
     spec, metadata = pod["spec"], pod["metadata"]
     notes = metadata.setdefault("annotations", {})
@@ -26,9 +26,9 @@ def release(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, 
 
 
 def patch(pod: pods.Pod, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> JsonDict | None:
-    """Return `release` as a merge patch of the version that is known; None where the pod has to be read for it.
+    """Return a merge patch that annotates, pins and ungates the cached pod, or None if the full pod must be read first.
 
-    A merge patch replaces lists whole: the version makes sure that the other gates are still those that are known.
+    A merge patch replaces whole lists, so it includes the resourceVersion to ensure that the other gates are unchanged.
     """
     if names.GATE not in pod.gates or pod.affine or pod.node:
         return None
@@ -52,39 +52,42 @@ def _annotations(planned: plans.PlannedPod, size: int) -> dict[str, str]:
 
 
 def unplanned(pod: pods.Pod) -> JsonDict:
-    """Return the merge patch that takes its place away from the known version of a pod without a pin."""
+    """Return a merge patch that removes the plan's annotations from an unpinned pod, conditional on its resourceVersion."""
     notes = dict.fromkeys((names.PLANNED_RANK, names.PLANNED_SIZE, names.PLANNED_DEVICES, names.PLANNED_NODE))
     return {"metadata": {"uid": pod.uid, "resourceVersion": pod.version, "annotations": notes}}
 
 
 def _corrected(notes: Mapping[str, str], domain: str) -> dict[str, str]:
-    """Return the domain of the plan for a pod that names one: Kueue writes what its check said first into all later pods."""
+    """Return an update of the pod's domain annotation to `domain`, if the pod has that annotation.
+
+    Kueue copies the domain from the admission check's first answer into all later pods.
+    """
     return {names.DOMAIN: domain} if domain and names.DOMAIN in notes else {}
 
 
 def gated(pod: JsonDict) -> bool:
-    """Return whether our gate is on a pod."""
+    """Return whether a pod object has Muster's scheduling gate."""
     return any(gate["name"] == names.GATE for gate in pod["spec"].get("schedulingGates") or ())
 
 
 def ungate(pod: JsonDict) -> None:
-    """Take our gate off, in place."""
+    """Remove Muster's scheduling gate from a pod object in place."""
     gates = pod["spec"].get("schedulingGates") or ()
     pod["spec"]["schedulingGates"] = [gate for gate in gates if gate["name"] != names.GATE]
 
 
 def avoid(spec: JsonDict, nodes: Sequence[str]) -> None:
-    """Have a pod prefer other nodes than some, which the API allows while it is gated."""
+    """Add a preferred node affinity against `nodes` to a pod spec in place. The API allows that while the pod is gated."""
     affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     fields = [{"key": "metadata.name", "operator": "NotIn", "values": [name]} for name in nodes]
     wishes = affinity.setdefault("preferredDuringSchedulingIgnoredDuringExecution", [])
-    # kube-scheduler scales the sums of weights, so a greater one would only drown the pod's own wishes.
+    # kube-scheduler normalizes the sums of weights, so a higher weight would only drown the pod's own preferences.
     weight = max((wish["weight"] for wish in wishes), default=1)
     wishes.append({"weight": weight, "preference": {"matchFields": fields}})
 
 
 def node(spec: JsonDict, name: str) -> None:
-    """Let a pod run on one node only; terms that it has are narrowed, which the API allows while it is gated."""
+    """Narrow a pod spec's required node affinity to the node `name` in place. The API allows that while the pod is gated."""
     affinity = spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     required = affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", {})
     terms = required.get("nodeSelectorTerms") or ()

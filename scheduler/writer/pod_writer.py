@@ -1,4 +1,4 @@
-"""Lets pods go: pins each to its node and takes our gate off, in one request where the mirror has the pod as it is."""
+"""Pins pods to their nodes and removes Muster's gate. That takes one request for each pod if the mirror is current."""
 
 import contextlib
 from collections.abc import Callable, Iterable
@@ -18,28 +18,28 @@ Seen = Callable[[mirror.Key], pods.Pod | None]
 
 
 def nothing(_: mirror.Key) -> None:
-    """Find no pod: there is no mirror."""
+    """Return None. This is the default pod lookup when there is no mirror."""
 
 
 @dataclass(frozen=True, slots=True)
 class PodWriter:
-    """Writes the pods of one leader."""
+    """Updates the gates, node affinity, annotations and conditions of pods for the leader."""
 
     api: fenced_client.FencedClient
     seen: Seen = nothing
 
     async def release_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
-        """Release pods; one that can't be released does not hold the others back.
+        """Pin and ungate the `planned` pods concurrently. One failure does not stop the others.
 
         Raises
         ------
         ApiError, Refused, Fenced
-            The first, when all have ended.
+            The first error, after all requests have finished.
         """
         await self.api.all(self._release(whole, pod) for pod in planned)
 
     async def let_go(self, pod: pods.Pod, avoided: tuple[str, ...] = ()) -> None:
-        """Take our gate off a pod, and have it prefer other nodes than the `avoided`; one that is gone or leaves needs nothing.
+        """Ungate a pod without pinning it, with a preference against the `avoided` nodes. Deleted pods are ignored.
 
         Raises
         ------
@@ -59,37 +59,37 @@ class PodWriter:
                 faultpoint.reach("gate-dropped")
 
     async def unplan(self, pod: pods.Pod) -> None:
-        """Take its former place off a pod without a pin, unless the pod has changed."""
+        """Remove the plan's annotations from an unpinned pod, unless the pod has changed since it was cached."""
         await self._try_patch(pod, pod_patch.unplanned(pod))
 
     async def set_terms(self, pod: pods.Pod, terms: str) -> None:
-        """Write what a pod keeps of its PodGroup."""
+        """Write the annotation in which a pod keeps a copy of its PodGroup's settings."""
         await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": {names.PLANNED_GROUP: terms}}})
 
     async def set_scheduled(self, pod: pods.Pod, reason: str, text: str, if_unchanged: bool = False) -> None:
-        """Say in the pod's status why it has no node."""
+        """Set the pod's PodScheduled condition to False. With `if_unchanged`, skip a pod that changed since it was cached."""
         condition = {"type": "PodScheduled", "status": "False", "reason": reason, "message": text}
         same = {"resourceVersion": pod.version} if if_unchanged else {"uid": pod.uid}
         await self._try_patch(pod, {"metadata": same, "status": {"conditions": [condition]}})
 
     async def reword_refusal(self, pod: pods.Pod, text: str) -> None:
-        """Change the message of a refusal, unless the pod has changed. Its reason stays: autoscalers act on that."""
+        """Change the PodScheduled message of an unchanged pod. The reason is preserved, because autoscalers act on it."""
         status = {"conditions": [{"type": "PodScheduled", "message": text}]}
         await self._try_patch(pod, {"metadata": {"resourceVersion": pod.version}, "status": status})
 
     async def set_gated(self, pod: pods.Pod, text: str) -> None:
-        """Say in a gated pod's status what else it lacks, unless the pod has changed: it may be released by now."""
+        """Set the message of a pod's SchedulingGated condition, unless the pod has changed and so may be ungated by now."""
         await self.set_scheduled(pod, "SchedulingGated", text, if_unchanged=True)
 
     async def _try_patch(self, pod: pods.Pod, change: JsonDict) -> None:
-        """Patch a pod or its status, unless it is gone or has another version than the change names."""
+        """Patch a pod or its status, ignoring NotFound and a mismatch of the resourceVersion in `change`."""
         part, kind = ("status", client.STRATEGIC) if "status" in change else ("", client.MERGE)
         outdated = (errors.Conflict,) if "resourceVersion" in change["metadata"] else ()
         with contextlib.suppress(errors.NotFound, *outdated):
             await self.api.patch(paths.of("v1", "pods", pod.namespace, pod.name, part), change, kind)
 
     async def any_released(self, whole: plans.Plan) -> bool:
-        """Return whether a pod of the plan is without our gate; one that can't be read counts as such."""
+        """Read the plan's pods from the API server and return whether any is ungated. A failed read counts as ungated."""
         for planned in whole.pods:
             try:
                 pod = await self.api.get(paths.of("v1", "pods", whole.identity.namespace, planned.name))
@@ -114,7 +114,7 @@ class PodWriter:
             faultpoint.reach("pod-released")
 
     async def _patched(self, path: str, whole: plans.Plan, planned: plans.PlannedPod) -> bool:
-        """Let a pod go that is as the mirror has it; return whether it was."""
+        """Try to pin and ungate a pod with a single patch based on the mirror's copy, and return whether that worked."""
         pod = self.seen((whole.identity.namespace, planned.name))
         if pod is None or pod.uid != planned.uid:
             return False

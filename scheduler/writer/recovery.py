@@ -1,9 +1,8 @@
-"""What a new leader does first: plans that its predecessor left half written are finished, or undone.
+"""Completes or rolls back the plans that the previous leader left half written. A new leader does this first.
 
-Before anything is decided about a plan, every claim of it that is not allocated and every pod that is gated is stamped
-with the new leader's term. What a predecessor that was only paused still sends carries the versions from before and is
-refused; what it reads afterwards bears the stamp and stops it. So a plan has one writer; see
-`scheduler.writer.fenced_client`.
+Before any decision about a plan, its unallocated claims and gated pods are stamped, that is, annotated with the new
+leader's term. If the previous leader was only paused, its pending writes then fail on their old resourceVersions, and
+it stops when it reads the stamp. So each plan has a single writer. See `scheduler.writer.fenced_client`.
 """
 
 import asyncio
@@ -39,15 +38,15 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class KnownPlan:
-    """One plan beside what there is of it.
+    """A recorded plan together with the current state of its pods and claims.
 
     Attributes
     ----------
     pods : dict of UID to Pod
-        Those of the plan that exist and are not being deleted.
+        The planned pods that exist and are neither terminating nor finished.
     claims : dict of UID to Claim
     ending : frozenset of UID
-        Pods of the plan that are being deleted on their nodes: they still use their devices.
+        The planned pods that are terminating on their nodes, and so still use their devices.
     """
 
     plan: plans.Plan
@@ -57,12 +56,12 @@ class KnownPlan:
 
     @property
     def finished(self) -> bool:
-        """Return whether there is nothing to write, and nothing to take back."""
+        """Return whether the plan needs no recovery, because nothing remains to be written or deallocated."""
         return not self.pending and not self.left
 
     @property
     def pending(self) -> list[plans.PlannedPod]:
-        """Return the pods that are there and not bound, and have the gate yet or not all their devices."""
+        """Return the existing unbound pods that are still gated or have an unallocated claim."""
         lacking = {claim.uid for claim in self.unallocated}
         there = [(planned, self.pods[planned.uid]) for planned in self.plan.pods if planned.uid in self.pods]
         return [
@@ -73,7 +72,7 @@ class KnownPlan:
 
     @property
     def left(self) -> list[plans.PlannedPod]:
-        """Return the pods that are gone, with their claims that have the planned devices and no user."""
+        """Return the planned pods that are gone but whose claims are still allocated and unused, with only those claims."""
         there = self.ending.union(self.pods)
         used = {claim.uid for pod in self.plan.pods if pod.uid in there for claim in pod.claims}
         gone = (pod for pod in self.plan.pods if pod.uid not in there)
@@ -88,17 +87,16 @@ class KnownPlan:
         return claim is not None and claim.rows == planned.rows and set(claim.reserved) <= {pod.uid}
 
     def bound(self, planned: plans.PlannedPod) -> bool:
-        """Return whether a pod is on a node."""
         return planned.uid in self.pods and bool(self.pods[planned.uid].node)
 
     def unpublished(self, published: Published) -> list[str]:
-        """Return the nodes that do not publish devices which are still to be written, or whose pods are still gated."""
+        """Return the nodes that no longer publish the planned devices of a `pending` pod."""
         rows = (row for pod in self.pending for claim in pod.claims for row in claim.rows)
         return sorted({row.pool for row in rows if _device(row) not in published})
 
     @property
     def whole(self) -> bool:
-        """Return whether every pod and every claim of it still is there."""
+        """Return whether all pods and claims of the plan still exist."""
         claimed = [claim for pod in self.plan.pods for claim in pod.claims]
         return all(pod.uid in self.pods for pod in self.plan.pods) and all(
             claim.uid in self.claims for claim in claimed
@@ -106,24 +104,24 @@ class KnownPlan:
 
     @property
     def released(self) -> bool:
-        """Return whether a pod of it is without our gate already."""
+        """Return whether any pod of the plan is already ungated."""
         return any(names.GATE not in pod.gates for pod in self.pods.values())
 
     @property
     def unallocated(self) -> list[plans.PlannedClaim]:
-        """Return the claims that have not the planned devices."""
+        """Return the planned claims that are missing or do not have the planned devices."""
         claimed = [claim for pod in self.plan.pods for claim in pod.claims]
         return [claim for claim in claimed if claim.uid not in self.claims or self.claims[claim.uid].rows != claim.rows]
 
 
 Pods = dict[str, pods.Pod]
 Claims = dict[str, claims.Claim]
-"""Both by UID."""
+"""Claims by UID. `Pods` is keyed by UID too."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """Pods, claims and classes as the API has them; `read` gives pods and claims only in their projected form."""
+    """The pods, claims and DeviceClasses that recovery works on. `read` fills only the parsed forms of pods and claims."""
 
     pods: list[JsonDict]
     claims: list[JsonDict]
@@ -137,7 +135,7 @@ class Cluster:
 
     @classmethod
     async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> "Cluster":
-        """List the pods of some plans, and all claims and classes."""
+        """List from the API server the pods of the `recorded` plans, and all claims and DeviceClasses."""
         of_pods, of_claims, of_classes = LISTS
         uids = {pod.uid for plan in recorded for pod in plan.pods}
 
@@ -152,14 +150,14 @@ class Cluster:
     async def mirrored(
         cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
     ) -> "Cluster":
-        """Do as `read`, with the pods and claims of a mirror that has caught up."""
+        """Take the `recorded` plans' pods and all claims from an up-to-date mirror, and list only the DeviceClasses."""
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
         read_pods = {pod.uid: pod for pod in named if pod is not None}
         read_claims = {claim.uid: claim for claim in store["claims"].values()}
         return cls([], [], await api.listed(LISTS[2]), read_pods, read_claims)
 
     def compare(self, plan: plans.Plan) -> KnownPlan:
-        """Return a plan beside what there is of it."""
+        """Return the plan together with the current state of its pods and claims."""
         read = [self.read_pods[pod.uid] for pod in plan.pods if pod.uid in self.read_pods]
         have = filter(None, (self.read_claims.get(claim.uid) for pod in plan.pods for claim in pod.claims))
         return KnownPlan(
@@ -170,19 +168,18 @@ class Cluster:
         )
 
     def taken(self, plan: plans.Plan) -> list[str]:
-        """Return the claims outside a plan that have devices of it, by namespace and name; shares don't count."""
+        """Return the keys of other claims that hold devices of the plan. Devices that the plan only shares are ignored."""
         own = {claim.uid for pod in plan.pods for claim in pod.claims}
         wanted = {_device(row) for pod in plan.pods for claim in pod.claims for row in claim.rows if not row.share_id}
         others = (claim for uid, claim in self.read_claims.items() if uid not in own)
         return sorted(claim.key for claim in others if any(_device(row) in wanted for row in claim.rows or ()))
 
     def device_class(self, name: str) -> JsonDict | None:
-        """Return a DeviceClass."""
         return next((item for item in self.classes if item["metadata"]["name"] == name), None)
 
 
 def _readable_claim(item: JsonDict) -> claims.Claim | None:
-    """Project a claim; the mirror reports those that can't be read."""
+    """Parse a claim, or return None if it is malformed. The mirror reports malformed claims."""
     try:
         return claims.read(item)
     except (ValueError, KeyError, TypeError, AttributeError):
@@ -219,12 +216,12 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
         if known.finished and known.pods and not _says_running(item):
             await writer.say_running(item)
     if store and (begun or unfinished):
-        store.invalidate()  # it lacks what was written just now, and late writes that came before a stamp
+        store.invalidate()  # the mirror lacks these writes, and any delayed writes that preceded a stamp
     return len(unfinished)
 
 
 async def _published(api: fenced_client.FencedClient, unfinished: Sequence[KnownPlan]) -> Published:
-    """Read the devices of the nodes for which plans have still to be written; there may be no mirror yet."""
+    """List the published devices and their binding conditions on the nodes of pending pods. There may be no mirror yet."""
     nodes = {planned.node for known in unfinished for planned in known.pending}
     path = paths.of(paths.RESOURCE, "resourceslices")
     listed = await asyncio.gather(*(api.listed(path, fieldSelector=f"spec.nodeName={node}") for node in sorted(nodes)))
@@ -239,20 +236,20 @@ async def _published(api: fenced_client.FencedClient, unfinished: Sequence[Known
 
 
 def _says_running(item: JsonDict) -> bool:
-    """Return whether a status says that a gang runs, and nothing else: what an earlier leader remarked may be over."""
+    """Return whether a GangPlacement is Running and has no message. A previous leader's message may be outdated."""
     remark = (item.get("status") or {}).get("message")
     return gang_placement.phase(item) == gang_placement.Phase.RUNNING.value and not remark
 
 
 async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed: list[JsonDict] | None = None) -> None:
-    """Delete the records of gangs that ended while no scheduler led, or while the API server took no writes.
+    """Delete the GangPlacements of untracked gangs, which ended while there was no leader or while writes failed.
 
     Parameters
     ----------
     tracked : container of str
-        Keys of the gangs that have pods, as of any moment from now on.
+        A live view of the keys of the tracked gangs.
     listed : list, optional
-        All records, if they were just listed.
+        All GangPlacements, if the caller has just listed them.
     """
     try:
         for item in await _records(api) if listed is None else listed:
@@ -264,7 +261,7 @@ async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed
 
 
 async def _end(api: fenced_client.FencedClient, metadata: JsonDict) -> None:
-    """Delete a record as it was listed; one that was written since belongs to a gang that has come meanwhile."""
+    """Delete a GangPlacement unless it has changed since it was listed, in which case a new gang uses it."""
     path = paths.of(names.API_VERSION, names.PLURAL, metadata["namespace"], metadata["name"])
     with contextlib.suppress(errors.NotFound, errors.Conflict):
         await api.delete(path, metadata["uid"], metadata["resourceVersion"])
@@ -276,7 +273,10 @@ async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
 
 
 async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> int:
-    """Stamp and count the claims of standalone pods that were begun and have no devices: these may still be on their way."""
+    """Annotate with this term the standalone pods' claims that a leader began to allocate, and return their number.
+
+    This makes the previous leader's allocation fail if it is still in flight.
+    """
     stamped = (claim for claim in listed.values() if fenced_client.TERM in (claim.annotations or {}))
     begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
     await api.all(
@@ -286,12 +286,11 @@ async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> int:
 
 
 async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Cluster, published: Published) -> None:
-    """Go on with a plan that is whole, or of which a pod was released; undo any other.
+    """Complete an unfinished plan if it is intact or a pod is already ungated, and otherwise roll it back.
 
-    A plan is not whole whose devices left meanwhile: its pods would be released for nodes where they can't start.
-
-    A plan that can be neither finished nor undone stays on record. Its allocated claims keep their devices; those of
-    the others may be given away, which the next leader sees (`Cluster.taken`).
+    A plan whose devices have vanished is not intact, because its pods would be ungated for nodes where they can't
+    start. If the writes fail, the plan stays in its GangPlacement. Its allocated claims keep their devices, but the
+    other devices may be reassigned, which the next leader detects (`Cluster.taken`).
     """
     key = known.plan.identity.key
     taken, lost = there.taken(known.plan), known.unpublished(published)
@@ -320,7 +319,7 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
 
 
 async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
-    """Change every claim without its devices and every gated pod, so that writes by who read it before are refused."""
+    """Annotate a plan's unallocated claims and gated pods with this term, so that the previous leader's writes conflict."""
     space = known.plan.identity.namespace
     planned = [known.claims[claim.uid] for claim in known.unallocated if claim.uid in known.claims]
     gated = [pod for pod in known.pods.values() if names.GATE in pod.gates]
@@ -331,13 +330,14 @@ async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
 async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
     stamp = str(api.term)
     if (seen.annotations or {}).get(fenced_client.TERM) == stamp:
-        stamp = f"0{stamp}"  # a restored object may bear this number, and the same text would make no new version
+        # A restored object may already have this value, and an identical patch would not change its version.
+        stamp = f"0{stamp}"
     patch = api.patch_claim if isinstance(seen, claims.Claim) else api.patch
     try:
         await patch(path, {"metadata": {"uid": seen.uid, "annotations": {fenced_client.TERM: stamp}}})
         faultpoint.reach("recovery-stamped")
     except errors.ApiError as error:
-        another = error.status == 422  # what the API server says of another UID
+        another = error.status == 422  # the API server's response to a UID mismatch
         if not (error.missing or error.conflict or another):
             raise
 

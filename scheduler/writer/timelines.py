@@ -7,24 +7,24 @@ from scheduler.workloads import observed_gangs, plans
 
 @dataclass(slots=True, eq=False)
 class Timeline:
-    """How far a gang came, and when; seconds of the monotonic clock.
+    """The milestones of one gang's start, in seconds of the monotonic clock.
 
     Attributes
     ----------
     seen : float
-        When its first pod was seen.
+        When the first pod was seen.
     complete : float or None
-        When its last pod was seen.
+        When the last pod was seen.
     members : frozenset of UID
-        Its pods when they were complete last.
+        The pods at the last time that the gang was complete.
     waited : bool
-        Whether there was no room for it at first.
+        Whether the gang had to wait for capacity.
     planned, written, bound : float or None
-        When it was given its devices last, when all its pods were released, and when the last of them had its node.
+        When the gang was last placed, when all its pods were ungated, and when all were bound.
     pending : set of UID
-        Pods of the plan without a node.
+        The planned pods that are not bound yet.
     last_bound : float
-        When the last pod so far was seen with its node.
+        When the latest binding was seen.
     """
 
     key: str

@@ -1,4 +1,4 @@
-"""Orders the writes of records: one at a time for each record, and plans before the statuses of a long queue."""
+"""Orders GangPlacement writes: one at a time for each object, and plans before the statuses of a long queue."""
 
 import asyncio
 import contextlib
@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 AT_ONCE = 8
-"""Writes at the same time that are not urgent. The rest of `fenced_client.FLIGHT` stays free for plans."""
+"""The maximum number of concurrent non-urgent writes. The rest of `fenced_client.FLIGHT` stays free for plans."""
 
 
 @dataclass(slots=True, eq=False)
 class _Record:
-    """The lock of a record, with how many writes have or await it, and how many of these are urgent."""
+    """The lock of one GangPlacement, with the number of writes that hold or await it and how many of them are urgent."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     writes: int = 0
@@ -20,7 +20,10 @@ class _Record:
 
 @dataclass(slots=True, eq=False)
 class WriteOrder:
-    """The writes of one record keep their order, so an urgent one makes those before it urgent too."""
+    """Serializes the writes of each GangPlacement and throttles non-urgent ones.
+
+    The writes of one object keep their order, so an urgent write makes those queued before it urgent too.
+    """
 
     _records: dict[str, _Record] = field(default_factory=dict)
     _waiting: dict[str, asyncio.Event] = field(default_factory=dict)
@@ -28,7 +31,10 @@ class WriteOrder:
 
     @contextlib.asynccontextmanager
     async def turn(self, key: str, urgent: bool) -> AsyncIterator[None]:
-        """Wait until a record may be written."""
+        """Hold the write lock of the GangPlacement `key`.
+
+        A write that is not `urgent` also waits for one of `AT_ONCE` slots.
+        """
         record = self._records.setdefault(key, _Record())
         record.writes += 1
         record.urgent += urgent
