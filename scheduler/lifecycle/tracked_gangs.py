@@ -309,9 +309,14 @@ class TrackedGang:
             and self.status.message_pods
             and self.status.message_pods.isdisjoint(self.uids)
         ):
-            self.status.message_pods, self.status.message, self.lacks, differs = frozenset(), "", True, True
+            # All pods that got the last message were replaced, so it must be reported again.
+            self.status.message_pods, self.status.message = frozenset(), ""
             self.status.about, self.status.tracks_startup = NO_FACTS, False
-        if not workload.problem if self.invalid else self.state is State.REJECTED and differs:
+            self.lacks = True
+            differs = True
+        was_fixed = self.invalid and not workload.problem
+        may_fit_now = not self.invalid and self.state is State.REJECTED and differs
+        if was_fixed or may_fit_now:
             self.reopen()
 
     def has_recreated_owner(self, workload: observed_gangs.ObservedGang) -> bool:
@@ -483,11 +488,14 @@ class TrackedGang:
         not be written.
         """
         written = self.planned
-        return tuple(
-            rank
-            for rank, uid in enumerate(self.ranked)
-            if (retry and uid not in written if uid in uids else uid in alive)
-        )
+        occupied = []
+        for rank, uid in enumerate(self.ranked):
+            if uid in uids:
+                if retry and uid not in written:
+                    occupied.append(rank)
+            elif uid in alive:
+                occupied.append(rank)
+        return tuple(occupied)
 
     def count_ranked(self, workload: observed_gangs.ObservedGang) -> int:
         """Count the members of `workload` that already have a grant in the decision machine."""

@@ -93,20 +93,29 @@ async def wait(
     while holding := occupied_devices.holders(known, new) or _in_the_way(known, new):
         while holding := _remaining(known, new, holding):
             over = loop.time() >= end
-            if over and (
-                timeout_s is not None
-                or not any(pod.ends and awaited_s(known, pod) > 0 for pod in occupied_devices.users(known, holding))
-            ):
-                named = sorted({name for holder in holding for name in _holders_of(known, holder)})
-                what = "it has waited too long for its devices, which" if timeout_s is None else "its devices"
-                what = (
-                    f"{what} are freed" if occupied_devices.holders(known, new) else "its pods can run on their nodes"
-                )
-                raise TimeoutError(f"{what} when these have terminated: {', '.join(named[:3])}")
+            if over and (timeout_s is not None or not _may_still_terminate(known, holding)):
+                raise _timeout_error(known, new, holding, is_final=timeout_s is None)
             if late is not None and (over or loop.time() >= tell_at):
                 tell_at = loop.time() + LATE_POLL_S
                 await late(occupied_devices.users(known, holding))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
+
+
+def _may_still_terminate(known: world.World, holding: list[Holder]) -> bool:
+    """Return whether a pod of these holders is terminating and has not used up its `awaited_s`."""
+    return any(pod.ends and awaited_s(known, pod) > 0 for pod in occupied_devices.users(known, holding))
+
+
+def _timeout_error(known: world.World, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
+    """Return an error that names the pods or claims which block a plan. `is_final` means that the wait is abandoned."""
+    named = sorted({name for holder in holding for name in _holders_of(known, holder)})
+    if not occupied_devices.holders(known, new):
+        what = "its pods can run on their nodes"
+    elif is_final:
+        what = "it has waited too long for its devices, which are freed"
+    else:
+        what = "its devices are freed"
+    return TimeoutError(f"{what} when these have terminated: {', '.join(named[:3])}")
 
 
 def _remaining(known: world.World, new: plans.Plan, holding: list[Holder]) -> list[Holder]:

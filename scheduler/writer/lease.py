@@ -157,7 +157,8 @@ class Lease:
         expired = self.clock() - self._seen > float(spec.get("leaseDurationSeconds") or self.lease_s)
         if not (mine or expired or not self.holder):
             return False
-        if await self._write(transitions if mine else transitions + 1):
+        term = transitions if mine else transitions + 1
+        if await self._write(term):
             return True
         return mine and not again and await self._try(again=True)
 

@@ -258,19 +258,27 @@ class _Unbound:
         topic, late = self._obstacle(), binding.ungated_at + self._bind_s()
         if topic is None and now >= late:
             topic, late = Topic.SCHEDULER_SILENT, now + ctx.patience.bind_s
-        late = late if now < late else max(self._deadline(), now + patience.SAY_S)
+        if now >= late:
+            late = max(self._deadline(), now + patience.SAY_S)
         # Delay the ungating, because a newly created pod may still get a plan and a node pin.
         gated = (yield from self._ungate_group()) if self._is_mirrored() else []
-        topic = Topic.GROUP_MEMBER_GATED if gated else topic
+        if gated:
+            topic = Topic.GROUP_MEMBER_GATED
         # Poll, because a node that loses a label triggers no reconciliation.
         if any(pod.nodes.selector or pod.nodes.terms for pod in self.waiting):
             yield WakeAt(gang, now + patience.SAY_S)
-        binding.unexplained_since = math.inf if topic else min(binding.unexplained_since, now)
-        # A scheduler that has waited for a volume or a device needs a moment to bind.
-        report_at = max(binding.ungated_at, -math.inf if topic else binding.unexplained_since) + patience.SAY_S
+        if topic:
+            binding.unexplained_since = math.inf
+            report_at = binding.ungated_at + patience.SAY_S
+        else:
+            # A scheduler that has waited for a volume or a device needs a moment to bind.
+            binding.unexplained_since = min(binding.unexplained_since, now)
+            report_at = max(binding.ungated_at, binding.unexplained_since) + patience.SAY_S
         if now >= report_at:
             yield Report(gang, topic or Topic.NO_VERDICT, self.waiting, gated)
-        yield WakeAt(gang, late if now >= report_at else min(report_at, late))
+            yield WakeAt(gang, late)
+        else:
+            yield WakeAt(gang, min(report_at, late))
 
     def _obstacle(self) -> Topic | None:
         if unbound_pods.unattached(self.ctx, self.gang, self.waiting)[0]:

@@ -129,7 +129,9 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
         return False
     exists = operators.of(identity).owner(identity, ctx.objects) is not None
     lacks_living = operators.of(identity).native and gang.workload.missing > 0
-    if not (lacks_living if exists else gang.workload.gang is None):
+    if exists and not lacks_living:
+        return False
+    if not exists and gang.workload.gang is not None:
         return False
     ended = [pod for pod in map(ctx.known.pod_of, gang.planned) if pod is None or pod.gone]
     if not ended or not all(pod is not None and outlines.has_succeeded(pod) for pod in ended):

@@ -131,18 +131,29 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
             (several[0].role, several[0].pod.group)
         )
         fewest = max(_needed(seen, several) if together else optional.get(several[0].role, 1), least - len(stay))
-        step = steps.get(several[0].role, 1)
-        if any(steps.get(member.role, 1) > 1 and member.role != several[0].role for member in several):
-            step = len(several)
-        fewest, whole = fewest + -fewest % step, len(several) // step
-        halves = ((whole >> shift) * step for shift in range(whole.bit_length()))
-        counts = [*(count for count in halves if count > fewest), fewest]
-        if fewest <= len(several):
+        if counts := _counts_to_try(several, fewest, steps):
             yield [tuple(sorted([*stay, *several[:count]], key=lambda member: member.rank)) for count in counts]
     if len(stay) >= least and any(member.pod.uid not in had for member in stay):
         yield [tuple(stay)]
     if not stay and seen.gang.min_member and least <= len(had) < len(seen.members):
         yield [seen.members[: len(had)]]  # the quota may allow only as many replacements as there were pods
+
+
+def _counts_to_try(several: list[observed_gangs.Member], fewest: int, segment_sizes: dict[str, int]) -> list[int]:
+    """Return how many of the new pods `several` to try: all, then half as many each time, down to `fewest`.
+
+    Every count fills whole segments, whose sizes are given by role. The result is empty if there are too few pods.
+    """
+    role = several[0].role
+    step = segment_sizes.get(role, 1)
+    if any(segment_sizes.get(member.role, 1) > 1 and member.role != role for member in several):
+        step = len(several)
+    fewest += -fewest % step  # round up to whole segments
+    if fewest > len(several):
+        return []
+    whole = len(several) // step
+    halves = ((whole >> shift) * step for shift in range(whole.bit_length()))
+    return [*(count for count in halves if count > fewest), fewest]
 
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:

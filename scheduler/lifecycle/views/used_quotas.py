@@ -82,7 +82,10 @@ def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.Observe
         each = [amounts.get(resource, Fraction(0)) for amounts in taken]
         # Missing pods may have another template with smaller requests.
         alike = resource in COUNTS or operators.of(workload.identity).uniform
-        if sum(each) + (workload.missing * min(each) if alike else 0) > quantities.parse(most):
+        needed = sum(each, Fraction(0))
+        if alike:
+            needed += workload.missing * min(each)
+        if needed > quantities.parse(most):
             size = len(living) + workload.missing
             return Cause.of("ResourceQuotaTooSmall", quota=name, size=size, resource=resource, hard=most)
     own = _used_up_alone(_of_namespace(view.known, workload), living) if workload.missing else None

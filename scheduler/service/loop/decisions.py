@@ -108,11 +108,14 @@ class Decisions(context.Context):
         workload = gang.workload if gang is not None and not self.machine.knows(key) else None
         if workload is not None:
             asked, created = workload.gang, pods.newest_created(member.pod for member in workload.members)
+        elif equal and not gang:
+            asked, created = equal, pods.newest_created(self.members(key))
         else:
-            asked, created = (equal, pods.newest_created(self.members(key))) if equal and not gang else (None, "")
+            return queued_s
         if asked is None or not created or created >= self.places.began:
             return queued_s
-        queued_s = queued_s if queued_s < math.inf else queue_places.by_age_s(created)
+        if queued_s == math.inf:
+            queued_s = queue_places.by_age_s(created)
         wall_s = self.epoch_s + now
         if config.mode == "quick":
             lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)

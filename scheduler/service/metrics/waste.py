@@ -39,7 +39,9 @@ class Waste:
             gpus,
         )
         usable = open_gpus(core.snapshot)
-        ratio = None if gpus is None else gpus / usable if usable else 0.0
+        ratio: float | None = None
+        if gpus is not None:
+            ratio = gpus / usable if usable else 0.0
         yield metrics_core.GaugeMetricFamily(
             "muster_fragmentation_ratio",
             "Fragmented GPUs as a fraction of the healthy GPUs on schedulable nodes.",
