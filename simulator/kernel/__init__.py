@@ -1,8 +1,8 @@
 """The engine's hot loops, compiled. Optional: without numba the same decisions come from the NumPy engine, slower.
 
-Every function here has a twin in ``scheduler.placement`` or ``scheduler.gang``, and tests hold the two to identical
-decisions. Nodes are numbered by their tie rank, so that the first of several equal costs is the one that the total order
-wants.
+Every function here has a twin, an uncompiled equivalent, in ``scheduler.placement`` or ``scheduler.gang``, and tests
+check that both make identical decisions. Nodes are numbered by their tie rank, so that the first of several equal costs
+is the one that the total order wants.
 
 arrays         -- fleet, requests and target as flat arrays
 fragmentation  -- fragmentation of one node
@@ -12,11 +12,11 @@ tree           -- the fabric and its occupancy
 gangs          -- the default domain rule
 uneven_gangs   -- gangs with a smaller last pod
 peer_rules     -- first fit, and Kueue's domain rules
-slowdowns      -- run times by place
+slowdowns      -- run times by placement
 replay         -- the clock, and the queues ``fifo`` and ``skip``
 quick          -- the queue ``quick``
 backfill       -- the queues ``easy`` and ``backfill``
-notices        -- says that a compilation begins
+notices        -- reports that a compilation begins
 inflate        -- the FGD study's protocol
 """
 

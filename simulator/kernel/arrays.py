@@ -113,7 +113,7 @@ def pods_of(scored: scorings.Scoring, requests: Iterable[PodRequest]) -> Pods:
     Raises
     ------
     ValueError
-        A request that the kernels do not know.
+        A request that the kernels do not support.
     """
     kinds = {RequestKind.CPU: CPU, RequestKind.SHARE: SHARE, RequestKind.WHOLE: WHOLE}
     wanted = [scored.demand(pod) for pod in requests]
@@ -133,7 +133,7 @@ def pods_of(scored: scorings.Scoring, requests: Iterable[PodRequest]) -> Pods:
 
 
 def supported(pod: PodRequest) -> bool:
-    """Return whether compiled code knows the request."""
+    """Return whether the compiled code supports the request."""
     return not (pod.mig or pod.nics or pod.accelerators)
 
 

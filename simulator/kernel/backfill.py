@@ -1,7 +1,7 @@
 """The queues ``easy`` and ``backfill``, compiled: twin of ``Service._serve_behind``, ``gang.backfill`` and ``gang.timetables``.
 
-Jobs wait in one list for each urgency, in row 0 of ``Run.head``. The fleet as it will be is asked as in the queue ``quick``, so
-both share a `states.State` and the code that was compiled for it.
+Jobs wait in one list for each priority, in row 0 of ``Run.head``. Future placements are searched as in the queue
+``quick``, so both share a `states.State` and the code that was compiled for it.
 """
 
 from collections.abc import Sequence
@@ -20,10 +20,10 @@ Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
 
 RUNNING, GONE, STEPS = range(3)
-"""Places in ``Backfill.sizes``: the entries of `by_end`, of `gone`, and of the timetable."""
+"""Indexes into ``Backfill.sizes``: the entries of `by_end`, of `gone`, and of the timetable."""
 
 UNKNOWN, FITS, HARMLESS, HARMFUL = range(4)
-"""What is known of a class since the last start."""
+"""The cached verdict on a job class, valid until the next job starts."""
 
 
 class Backfill(NamedTuple):
@@ -99,7 +99,8 @@ def advance(s, b, steps, slowed):  # type: ignore[no-untyped-def]
 def _serve(s, b):  # type: ignore[no-untyped-def]
     """Start jobs in order until one does not fit, then those behind it that delay no reservation."""
     run, jobs, now = s.run, s.jobs, s.run.time[NOW]
-    nobody, no_room = np.int64(NOBODY), np.int64(NO_ROOM)  # for constants numba would compile what is called once more
+    # with a literal, numba would compile the called functions again
+    nobody, no_room = np.int64(NOBODY), np.int64(NO_ROOM)
     head, ahead, looked, passed = nobody, -np.inf, 0, 0
     _forget_verdicts(b)
     for q in range(run.head.shape[1]):
@@ -161,7 +162,7 @@ def _unlink(run, q, before, job):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def _note_start(run, b, job, c, overtakes, stays):  # type: ignore[no-untyped-def]
-    """Enter a job that has started among the running ones, and in what this pass knows of the future."""
+    """Add a started job to the running jobs, and update this pass's forecast of free capacity."""
     _forget_verdicts(b)
     if overtakes and not stays:
         b.gone[b.sizes[GONE]] = job
@@ -191,7 +192,7 @@ def _remove_running(b, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _shadow(s, b, head):  # type: ignore[no-untyped-def]
-    """Return when the head is expected to start, and list the jobs that are gone by then."""
+    """Return when the head of the queue is expected to start, and list the jobs that end by then in ``b.gone``."""
     time, count = np.inf, 0
     while count < b.sizes[RUNNING] and time == np.inf:
         job = b.by_end[count]
@@ -208,7 +209,7 @@ def _shadow(s, b, head):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _is_harmless(s, b, head, job):  # type: ignore[no-untyped-def]
-    """Return whether the head fits at its time beside the place that was found for a job."""
+    """Return whether the head of the queue still fits at its expected start if `job` takes the placement found for it."""
     for i in range(b.sizes[GONE]):
         states.hold(s, b.gone[i], False)
     states.hold(s, job, True)

@@ -1,8 +1,9 @@
-"""Gangs of which a node holds at most one pod, compiled: twin of ``placement.search`` for the default domain rule.
+"""Gangs of which a node holds at most one pod, compiled: twin of ``packing.default_rule`` for the default domain rule.
 
 With at most one pod per node every manner of packing gives the same nodes and there is no wider selection, so that the
 rule comes down to this: the two best domains of the finest level that holds the gang, each filled with as few child
-domains as possible, the cheaper one taken. Where GPU models have a price, two domains for each model alone are compared too.
+domains as possible, the cheaper one taken. Where GPU models have a price, two domains for each model alone are compared
+too.
 """
 
 from collections.abc import Sequence
@@ -20,17 +21,17 @@ Ints = NDArray[np.int64]
 NO_LIMIT = 1 << 40
 
 NO_NODE = np.int64(-1)
-"""No Python integer, for which numba would compile a function once more."""
+"""Not a Python integer, for which numba would compile a function again."""
 
 
 class Gangs(NamedTuple):
-    """Gang classes: row of their pod request, pods, required and preferred level, best possible bandwidth; and their room.
+    """Gang classes: pod request row, pod count, required and preferred level, best bandwidth and free capacity.
 
     `room` counts the pods that every domain can take, `fit` those of every node (0 or 1), both right up to position
-    `seen` of the log of changes. Where the choice of GPU models has a price, a class has `alone` further rows behind its
-    own: its room on the nodes of one `model` each. Workers with a smaller last pod have its row in `last`, which has the
-    preferred level of their gang. `beam` is the default rule's. Where links are unknown, `best` goes on with the
-    figures for such nodes. The others are buffers of one decision.
+    `seen` of the log of changes. Where the choice of GPU models has a price, a class has `alone` further rows behind
+    its own: its capacity on the nodes of one `model` each. Workers with a smaller last pod have its row in `last`,
+    which has the preferred level of their gang. `beam` is the default rule's. Where links are unknown, `best` goes on
+    with the figures for such nodes. The others are buffers of one decision.
     """
 
     pod: Ints
@@ -99,7 +100,7 @@ def _alone(gangs, c):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def refresh(gangs, fabric, nodes, pods, rows, c):  # type: ignore[no-untyped-def]
-    """Bring the room of class c up to date, and that on the nodes of each GPU model."""
+    """Bring the capacity of class c up to date, and that on the nodes of each GPU model."""
     if is_lost(rows, gangs.seen[c]):
         for row in range(len(nodes.cpu)):
             _count(gangs, fabric, nodes, pods, c, row)
@@ -130,7 +131,7 @@ def _count(gangs, fabric, nodes, pods, c, row):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def choose(gangs, fabric, counts, nodes, pods, c, within=0):  # type: ignore[no-untyped-def]
-    """Fill ``gangs.chosen`` with the nodes of a gang, ascending; return ``(nodes, bandwidth)``, (0, 0) without room.
+    """Fill ``gangs.chosen`` with the nodes of a gang, ascending; return ``(nodes, bandwidth)``, (0, 0) if it does not fit.
 
     Compared are two domains in `within` with all nodes and, where GPU models have a price, two with the nodes of each.
     """
@@ -184,7 +185,7 @@ def _two_tightest(gangs, fabric, counts, c, within):  # type: ignore[no-untyped-
 
 @jit.inner
 def _before(gangs, fabric, counts, c, first, other):  # type: ignore[no-untyped-def]
-    """Compare domains by free GPUs, room and dearness; of equals the one met first stays first."""
+    """Compare domains by free GPUs, capacity and `tree.dearness`. On a tie, the earlier domain stays first."""
     if counts.free_in[first] != counts.free_in[other]:
         return counts.free_in[first] < counts.free_in[other]
     if gangs.room[c, first] != gangs.room[c, other]:
@@ -194,7 +195,7 @@ def _before(gangs, fabric, counts, c, first, other):  # type: ignore[no-untyped-
 
 @jit.hot
 def _fill(gangs, fabric, counts, c, domain, out):  # type: ignore[no-untyped-def]
-    """Write the nodes of a domain that get a pod into `out`, ascending; twin of ``pack.fill``."""
+    """Write the nodes of a domain that get a pod into `out`, ascending; twin of ``packs.fill``."""
     gangs.stack[0] = domain
     gangs.stack[1] = gangs.need[c]
     depth = 1
@@ -249,7 +250,7 @@ def ascend(values, count):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _order(gangs, fabric, counts, c, low, high):  # type: ignore[no-untyped-def]
-    """Sort the children by most room, least dear, position, into ``gangs.order``."""
+    """Sort the children by most capacity, lowest `tree.dearness`, position, into ``gangs.order``."""
     for i in range(low, high):
         at = i - low
         child = fabric.child[i]
@@ -267,7 +268,7 @@ def _order(gangs, fabric, counts, c, low, high):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _fewest(gangs, fabric, counts, c, count, need):  # type: ignore[no-untyped-def]
-    """Bring the chosen children to the front of ``gangs.order``, most room first; return how many; see ``pack.fewest``."""
+    """Move the chosen children to the front of ``gangs.order``, largest first, and count them; see ``packs.fewest``."""
     total = 0
     chosen = 0
     while total < need:
@@ -301,7 +302,7 @@ def _fewest(gangs, fabric, counts, c, count, need):  # type: ignore[no-untyped-d
 
 @jit.inner
 def _smallest(gangs, fabric, c, outside, least):  # type: ignore[no-untyped-def]
-    """Return the first of the smallest outside children that have at least `least` room, -1 without any."""
+    """Return the first of the smallest outside children that have at least `least` capacity, -1 without any."""
     domain = -1
     room = 1 << 60
     for j in range(outside):
@@ -316,7 +317,7 @@ def _smallest(gangs, fabric, c, outside, least):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _sort(gangs, fabric, counts, c, chosen):  # type: ignore[no-untyped-def]
-    """Put the chosen children back into ``gangs.order``, by most room, least dear, position."""
+    """Put the chosen children back into ``gangs.order``, by most capacity, lowest `tree.dearness`, position."""
     for i in range(chosen):
         new = gangs.share[i]
         child = fabric.child[new]
@@ -335,7 +336,7 @@ def _sort(gangs, fabric, counts, c, chosen):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def]
-    """Return the GPUs that `count` GPUs of pod p would be on a node; twin of ``bandwidth.unions``."""
+    """Return the GPUs that `count` GPUs of pod p would be on a node; twin of ``bandwidths.unions``."""
     row, shape = fabric.row[node], fabric.shape[node]
     free = 0
     for g in range(nodes.gpus[row]):
@@ -346,7 +347,7 @@ def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def
 
 @jit.hot
 def price_of(gangs, fabric, counts, nodes, pods, c, chosen):  # type: ignore[no-untyped-def]
-    """Return price and bandwidth of a gang on these nodes; twin of ``gang_price.prices``."""
+    """Return price and bandwidth of a gang on these nodes; twin of ``gang_prices.prices``."""
     p, need = gangs.pod[c], gangs.need[c]
     speed = bandwidth(gangs, fabric, nodes, pods, c, chosen, NO_NODE)
     whole = pods.kind[p] == rules.WHOLE
@@ -398,7 +399,7 @@ def _models(fabric, need, chosen):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignore[no-untyped-def]
-    """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidth.predict``.
+    """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidths.predict``.
 
     The node `smaller`, if there is one, is among the chosen ones and has the last pod.
     """

@@ -1,4 +1,4 @@
-"""The FGD study's protocol as one compiled loop: pods arrive one by one, nothing leaves, nothing is retried."""
+"""The FGD study's protocol as one compiled loop: pods arrive one by one, never finish and are never retried."""
 
 from typing import NamedTuple
 

@@ -1,4 +1,4 @@
-"""Tells a caller that numba begins to compile, which takes minutes; loading from disk is no compilation."""
+"""Notifies a caller when numba starts compiling, which takes minutes. Loading cached code does not count."""
 
 import contextlib
 from collections.abc import Callable, Iterator

@@ -9,7 +9,7 @@ from simulator.kernel import gangs, jit, tree
 
 @jit.inner
 def choose(ganged, fabric, c):  # type: ignore[no-untyped-def]
-    """Fill ``ganged.chosen`` with the nodes of a gang, ascending; return how many they are, 0 without room."""
+    """Fill ``ganged.chosen`` with the nodes of a gang, ascending; return their count, or 0 if it does not fit."""
     if fabric.rule == tree.FIRST_FIT:
         return _first_fit(ganged, fabric, c)
     level, count = _level_that_fits(ganged, fabric, c)
@@ -91,7 +91,7 @@ def _children(ganged, fabric, chosen, level):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _tightest(ganged, fabric, c, first, last, need):  # type: ignore[no-untyped-def]
-    """Return the smallest of some domains in ``ganged.other`` that holds so many pods, by name of equals; -1 for none."""
+    """Return the smallest domain in ``ganged.other`` that fits the pods, or -1. Ties are broken by name."""
     best = -1
     for i in range(first, last):
         vertex = ganged.other[i]
@@ -121,7 +121,7 @@ def _deal(ganged, fabric, c, count):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _sort(ganged, fabric, c, count, ascending):  # type: ignore[no-untyped-def]
-    """Sort the domains in ``ganged.other`` by room, then by name; drop those without room, and return how many stay."""
+    """Sort the domains in ``ganged.other`` by capacity, then by name. Drop full domains and return how many remain."""
     vertices = len(fabric.level)
     kept = 0
     for i in range(count):

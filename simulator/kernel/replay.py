@@ -1,6 +1,6 @@
-"""The queue and the clock, compiled: twin of ``gang.machine`` and ``simulator.replay`` for plain workloads.
+"""The queue and the clock, compiled: twin of ``gang.decision_machine`` and ``simulator.replay`` for plain workloads.
 
-Plain means: lone pods, and gangs of which a node holds at most one pod, the last of which may be smaller;
+Plain means: standalone pods, and gangs of which a node holds at most one pod, the last of which may be smaller;
  queue modes ``skip`` and ``fifo`` without quotas
 or preemption; nothing breaks. There it makes the same decisions at the same moments.
 """
@@ -16,33 +16,34 @@ Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
 
 ARRIVED, HEAP, STARTS, FREE, WAITING, DONE, HANDLED, VERSION, USED, BEGUN, PLACE, WAKES = range(12)
-"""Places in ``Run.totals``.
+"""Indexes into ``Run.totals``.
 
-`BEGUN` counts jobs that have started and whose ends are not in the heap yet; they stand behind it in ``Run.heap_job``. `PLACE` is
+`BEGUN` counts jobs that have started and whose ends are not in the heap yet; they stand behind it in ``Run.heap_job``.
+`PLACE` is
 that of the first of them, once `advance` has returned for want of its slowdown. `WAKES` counts the entries of the heap
 that are no ends.
 """
 
 NOW, NEXT_SAMPLE, INTERVAL = range(3)
-"""Places in ``Run.time``."""
+"""Indexes into ``Run.time``."""
 
 PENDING, RUNNING, FINISHED, REJECTED = 1, 2, 3, 4
-"""Twins of ``outcome.State``."""
+"""Twins of ``outcomes.State``."""
 
 NOBODY = -1
 
 NO_ROOM = -1
-"""In the place of a bandwidth."""
+"""Returned instead of a bandwidth when a job does not fit."""
 
 ARRIVAL, END, WAKE, NOTHING = range(4)
-"""What happens next."""
+"""The kinds of events."""
 
 LAST = 1 << 62
 """Order in the heap that comes after all ends of the same moment."""
 
 
 class Classes(NamedTuple):
-    """What jobs ask for, by class: row of the pod request, row in `Gangs` (-1 for lone pods), pods, whole GPUs needed.
+    """Job requests, by class: row of the pod request, row in `Gangs` (-1 for standalone pods), pods, whole GPUs needed.
 
     `never` marks classes that not even the empty fleet holds. `last` is the row of the request of the last pod.
     """
@@ -56,7 +57,7 @@ class Classes(NamedTuple):
 
 
 class Jobs(NamedTuple):
-    """Jobs in order of submission: what they ask for, and what becomes of them.
+    """Jobs in order of submission: their requests and outcomes.
 
     `urgency` numbers the priorities, 0 the highest. The pods of job j have the slots from ``slot[j]`` on.
     """
@@ -158,7 +159,10 @@ def advance(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, gange
 
 @jit.hot
 def happening(run, jobs, classes, nodes, pods, rule, scored, fabric, counts):  # type: ignore[no-untyped-def]
-    """Go on to what happens next, and return it with its job: one that came is pending or rejected, one that ended is gone."""
+    """Advance the clock to the next event, and return its kind and its job.
+
+    An arriving job becomes pending or rejected. A finished job frees its resources.
+    """
     arrived = run.totals[ARRIVED]
     arrives = arrived < len(jobs.submit)
     if not arrives and run.totals[HEAP] == run.totals[WAKES]:
@@ -169,7 +173,7 @@ def happening(run, jobs, classes, nodes, pods, rule, scored, fabric, counts):  #
     coming = jobs.submit[arrived] if arrives else run.heap_time[0]
     taken = run.samples[max(0, run.sampled[0] - 1), 0]
     if run.sampled[0] and coming >= run.time[NEXT_SAMPLE] and taken < run.time[NOW] < coming:
-        _sample(run, nodes, rule)  # what lasts, as the engine does
+        _sample(run, nodes, rule)  # sample the state that lasts until this event, as the engine does
     run.time[NOW] = max(run.time[NOW], coming)
     run.totals[HANDLED] += 1
     if arrives:
@@ -191,14 +195,14 @@ def happening(run, jobs, classes, nodes, pods, rule, scored, fabric, counts):  #
 
 @jit.inner
 def wake_at(run, time):  # type: ignore[no-untyped-def]
-    """Have a wake-up happen, after all else of its moment; the ends of all jobs that have begun must be in the heap."""
+    """Schedule a wake-up after all other events at that time. The ends of all started jobs must be in the heap."""
     run.totals[WAKES] += 1
     _push(run, time, LAST, NOBODY)
 
 
 @jit.hot
 def sample_if_due(run, nodes, rule):  # type: ignore[no-untyped-def]
-    """Add a row to the series where the last one is long enough ago."""
+    """Add a sample to the time series if the sampling interval has passed."""
     if run.time[NOW] >= run.time[NEXT_SAMPLE]:
         run.time[NEXT_SAMPLE] = run.time[NOW] + run.time[INTERVAL]
         _sample(run, nodes, rule)
@@ -292,7 +296,7 @@ def _first(run, jobs, strict):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, job):  # type: ignore[no-untyped-def]
-    """Write a place for a job into its slots, and return the bandwidth there or `NO_ROOM`; nothing is taken."""
+    """Write a placement into a job's slots without allocating it, and return its bandwidth or `NO_ROOM`."""
     c, slot = jobs.kind[job], jobs.slot[job]
     p = classes.pod[c]
     gang = classes.gang[c]
@@ -338,7 +342,7 @@ def find(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, ganged, 
 
 @jit.hot
 def start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, speed):  # type: ignore[no-untyped-def]
-    """Let a job that waits begin on the place that was found for it."""
+    """Start a pending job on the placement that was found for it."""
     size, slot = classes.size[jobs.kind[job]], jobs.slot[job]
     hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, True)
     jobs.nodes[job] = size
@@ -357,7 +361,7 @@ def start(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, sp
 
 @jit.hot
 def _lone(run, nodes, pods, rule, scored, p):  # type: ignore[no-untyped-def]
-    """Choose the row of a lone pod's node, -1 without room."""
+    """Return the row of the best node for a standalone pod, or -1 if it fits nowhere."""
     rows.refresh(scored, nodes, pods, rule, p)
     if rule.number == rules.RANDOM:
         return rows.draw(scored, nodes, pods, rule, p, run.totals[VERSION])
@@ -367,7 +371,7 @@ def _lone(run, nodes, pods, rule, scored, p):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, takes):  # type: ignore[no-untyped-def]
-    """Take what the slots of a job say, or give it back."""
+    """Allocate or free the resources in a job's slots."""
     c = jobs.kind[job]
     stop = jobs.slot[job] + classes.size[c]
     for slot in range(jobs.slot[job], stop):

@@ -41,7 +41,7 @@ class Rows(NamedTuple):
 
 
 def new_rows(nodes: arrays.Nodes, pods: arrays.Pods, changes: int) -> Rows:
-    """Allocate rows that remember `changes` changes of nodes; a row that has missed more is scored anew."""
+    """Allocate rows that remember `changes` changes of nodes; a row that has missed more is scored from scratch."""
     requests, machines = len(pods.cpu), len(nodes.cpu)
     blocks = -(-machines // BLOCK)
     return Rows(
@@ -84,7 +84,7 @@ def note(rows, n):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def is_lost(rows, seen):  # type: ignore[no-untyped-def]
-    """Return whether the log does not tell all that has changed since a position."""
+    """Return whether the change log lacks some of the changes since a position."""
     return seen < 0 or rows.length[0] - seen > len(rows.log)
 
 

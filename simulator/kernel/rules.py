@@ -138,7 +138,7 @@ def _packing(nodes, pods, n, p, gpu):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def _allocated(number, nodes, pods, n, p, gpu_left):  # type: ignore[no-untyped-def]
-    """kube-scheduler's two strategies over CPU, memory and, where asked for, GPUs."""
+    """kube-scheduler's two strategies over CPU, memory and, if requested, GPUs."""
     total = 0
     resources = 3 if pods.gpus[p] else 2
     for r in range(resources):
@@ -279,7 +279,7 @@ def _shortfall(rule, nodes, pods, n, p):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def has_unknown_links(nodes, n):  # type: ignore[no-untyped-def]
-    """Return whether the bandwidths of node n only rank places, and are compared with those of such nodes alone."""
+    """Return whether the bandwidths of node n only rank placements, and are compared with those of such nodes alone."""
     return len(nodes.unknown) > 0 and nodes.unknown[n]
 
 

@@ -1,6 +1,7 @@
-"""By how much places stretch the run times of jobs: a table that Python fills whenever compiled code meets a new place.
+"""Run time factors by placement: a table that Python extends whenever compiled code meets a new placement.
 
-A trace has few shapes and a fleet few bandwidths, so the table stays small. Any model of run times can fill it; a compiled twin
+A trace has few shapes and a fleet few bandwidths, so the table stays small. Any model of run times can fill it; a
+compiled twin
 of one model would have to round as Python does.
 """
 
@@ -34,7 +35,7 @@ class Slowdowns(NamedTuple):
 
 
 def new_slowdowns(shape: Ints) -> Slowdowns:
-    """Allocate a table that knows no place yet."""
+    """Allocate an empty table."""
     shapes = int(shape.max(initial=-1)) + 1
     return Slowdowns(
         shape, np.zeros(shapes, dtype=np.int64), np.zeros((shapes, 1), dtype=np.int64), np.zeros((shapes, 1))
@@ -54,7 +55,7 @@ def with_factor(table: Slowdowns, job: int, place: int, factor: float) -> Slowdo
 
 @jit.inner
 def factor_of(table, job, place):  # type: ignore[no-untyped-def]
-    """Return a job's run time on a place over the recorded one, or `UNKNOWN`."""
+    """Return the ratio of a job's run time on a placement to its recorded run time, or `UNKNOWN`."""
     if len(table.shape) == 0:
         return 1.0
     shape = table.shape[job]

@@ -1,4 +1,4 @@
-"""The fabric and its occupancy for compiled gang placement: twin of the counts in ``placement.domains`` and `pack`.
+"""The fabric and its occupancy for compiled gang placement: twin of the counts in ``domain_capacity`` and `packs`.
 
 Vertices and nodes have the topology's numbers here, not kernel rows; `row` leads from one to the other.
 """
@@ -29,14 +29,14 @@ RULES = {
 
 
 class Tree(NamedTuple):
-    """What does not change.
+    """The static tables of the fabric.
 
     `child` lists the children of all vertices, those of v from ``first_child[v]`` to ``first_child[v + 1]``; `at` lists
     the vertices of all levels, those of level l from ``first_at[l]`` to ``first_at[l + 1]``. `row` is the kernel row of
-    every node, `shape` its machine shape. `union`, `ring` and `nic` are the tables of ``bandwidth.Rates``, `worth_*`
-    those of ``gang_price.Worth``, `factor` the per-mille oversubscription of every level. `pressure` and
-    `speed` say for every node what `model_prices` knows of its GPU model. `rule` is the number of the domain rule,
-    `alphabet` the rank of every vertex by the names on its path.
+    every node, `shape` its machine shape. `union`, `ring` and `nic` are the tables of ``bandwidths.Rates``, `worth_*`
+    those of ``gang_prices.FreePrices``, `factor` the per-mille oversubscription of every level. `pressure` and `speed`
+    say for every node what `model_prices` knows of its GPU model. `rule` is the number of the domain rule, `alphabet`
+    the rank of every vertex by the names on its path.
     """
 
     level: Ints
@@ -149,6 +149,9 @@ def recount(tree, counts, gpus, node, free):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def dearness(tree, counts, vertex):  # type: ignore[no-untyped-def]
-    """Return what breaks ties between domains of equal room; twin of ``pack.dearness``."""
+    """Return the tie-breaker between domains of equal capacity; twin of ``packs.dearness``.
+
+    It is the number of free GPUs for a node, and the number of untouched nodes for a larger domain.
+    """
     node = tree.node[vertex]
     return counts.free[node] if node >= 0 else counts.intact[vertex]

@@ -1,7 +1,7 @@
-"""The queue ``quick``, compiled: twins of ``scheduler.gang.forecasts`` and of the pass over the queue, for plain workloads.
+"""The queue ``quick``, compiled: twins of ``scheduler.gang.run_times`` and of the pass over the queue, for plain workloads.
 
 run_times  -- how long jobs are expected to run
-queues     -- jobs that wait, by shape and in the order of the times when they are due
-states     -- all that a replay has, and places on the fleet as it is or will be
-replays    -- nodes that are kept, better places, and the loop
+queues     -- pending jobs, grouped by shape and ordered by starvation deadline
+states     -- the state of a replay, and placement on the current or future cluster
+replays    -- node reservations, waiting for better placements, and the loop
 """

@@ -1,6 +1,7 @@
-"""Jobs that wait, by shape and in the order of the times when they are due, compiled: twin of ``gang.queues``.
+"""Pending jobs, grouped by shape and ordered by starvation deadline, compiled: twin of ``gang.queues``.
 
-A shape is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which needs no
+A shape is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which
+needs no
 more memory than two numbers for each job.
 """
 
@@ -82,7 +83,7 @@ def add(queue, job, kind, due, lasts_s):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def step_s(queue, job):  # type: ignore[no-untyped-def]
-    """Return for how long the jobs of a job's shape are expected to run at most."""
+    """Return the upper bound, in seconds, on the expected run times of jobs with this job's shape."""
     return 2.0 ** (queue.shape[job] % POWERS)
 
 
@@ -103,7 +104,7 @@ def remove(queue, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def unblock(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
-    """Room appeared: shapes whose classes need no more `whole` GPUs than are free may be asked again."""
+    """Unblock the shapes that need no more `whole` GPUs than are free, so that their jobs are tried again."""
     for i in range(queue.listed[0]):
         if whole[queue.shapes[i] // POWERS] <= free_gpus:
             queue.blocked[queue.shapes[i]] = False
@@ -111,7 +112,7 @@ def unblock(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def first_open(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
-    """Return the first job whose refusal is not certain, or `NOBODY`."""
+    """Return the first queued job that might fit, or `NOBODY`."""
     first = NOBODY
     for i in range(queue.listed[0]):
         shape = queue.shapes[i]
@@ -123,7 +124,7 @@ def first_open(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
-    """Return the first job that is due and whose shape was refused, or `NOBODY`."""
+    """Return the first job that is past its starvation deadline and whose shape did not fit, or `NOBODY`."""
     first = NOBODY
     depth = 0
     for i in range(queue.listed[0]):
@@ -137,7 +138,8 @@ def first_due(queue, now, urgencies):  # type: ignore[no-untyped-def]
             continue
         if queue.due[job] <= now:
             first = job
-        elif queue.urgency[job] < urgencies - 1:  # only a less urgent job can be due behind one that is not
+        # Behind a job within its deadline, only a lower-priority job can be past its own.
+        elif queue.urgency[job] < urgencies - 1:
             queue.stack[depth] = queue.left[job]
             queue.stack[depth + 1] = queue.right[job]
             depth += 2

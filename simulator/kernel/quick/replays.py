@@ -29,7 +29,7 @@ def advance(s, steps, slowed):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _note(s, happens, job):  # type: ignore[no-untyped-def]
-    """Take note of what has happened; return whether the queue is to be looked at."""
+    """Handle an arrival, a job's end or a wake-up, and return whether a scheduling pass is needed."""
     now, time = s.run.time[NOW], s.plans.time
     if happens == replay.ARRIVAL:
         if s.jobs.state[job] == replay.PENDING:
@@ -54,7 +54,8 @@ def _enqueue(s, job):  # type: ignore[no-untyped-def]
     queues.add(s.queue, job, s.jobs.kind[job], _deadline(s, job), lasts_s)
     kept = s.plans.kept[JOB]
     if kept != NOBODY and queues.is_before(s.queue, job, kept):
-        s.queue.blocked[s.queue.shape[job]] = False  # its like may have been refused only for being behind
+        # Jobs of this shape may have been refused only because they were behind the job with the reservation.
+        s.queue.blocked[s.queue.shape[job]] = False
 
 
 @jit.hot
@@ -72,7 +73,7 @@ def _unblock(s):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _serve(s):  # type: ignore[no-untyped-def]
-    """Start the jobs that may start; look again each time that the one has started for which nodes were kept."""
+    """Start all jobs that may start, and repeat the pass whenever the job with the reservation has started."""
     while True:
         _keep_for_due(s)
         while True:
@@ -92,7 +93,7 @@ def _try(s, job):  # type: ignore[no-untyped-def]
     """Start a job, or block its shape."""
     speed = states.find_allowed(s, job)
     if speed > 0 and speed * 100 < s.rules.best[s.jobs.kind[job]] * s.rules.least_bandwidth:
-        # The look at the future writes into the job's slots, so that its place has to be found again.
+        # The lookahead overwrites the job's slots, so its placement has to be found again.
         speed = NO_ROOM if _waits_for_better(s, job, speed) else states.find_allowed(s, job)
     if speed == NO_ROOM:
         s.queue.refused[s.queue.shape[job]] = True
@@ -104,7 +105,7 @@ def _try(s, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
-    """Return whether a job had better wait than start with some bandwidth; note until when."""
+    """Return whether a job should wait for more bandwidth than `speed`, and if so schedule a wake-up."""
     lasts_s = run_times.expected_s(s.known, job, 0.0)
     if lasts_s == run_times.UNKNOWN:
         return False
@@ -129,7 +130,7 @@ def _waits_for_better(s, job, speed):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _keep_for_due(s):  # type: ignore[no-untyped-def]
-    """Keep nodes for the first job that is due and has no room, until the time when it should have it."""
+    """Reserve nodes, until its expected start, for the first job past its starvation deadline that does not fit."""
     plans, now = s.plans, s.run.time[NOW]
     job = queues.first_due(s.queue, now, s.run.head.shape[1])
     if plans.kept[JOB] != NOBODY:
@@ -158,7 +159,7 @@ def _keep_for_due(s):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _is_in_vain(s, job):  # type: ignore[no-untyped-def]
-    """Return whether a job was refused although all nodes that are kept for it are empty."""
+    """Return whether a job was refused although all its reserved nodes are empty."""
     for i in range(s.plans.kept[ROWS]):
         row = s.plans.kept_rows[i]
         if s.nodes.pods[row] != s.plans.empty[row]:
@@ -168,6 +169,6 @@ def _is_in_vain(s, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _hold_again(s, count):  # type: ignore[no-untyped-def]
-    """Give the first jobs of those that were listed their devices again."""
+    """Undo a lookahead: give the first `count` jobs of ``plans.running`` their resources back."""
     for turn in range(count):
         states.hold(s, states.running(s, turn), True)

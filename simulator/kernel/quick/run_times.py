@@ -1,4 +1,4 @@
-"""How long jobs are expected to run, compiled: twin of ``forecasts.run_times`` for gangs without templates."""
+"""How long jobs are expected to run, compiled: twin of ``gang.run_times`` for gangs without templates."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -14,14 +14,14 @@ Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
 
 UNKNOWN = -1.0
-"""In the place of a run time of which nothing tells."""
+"""Sentinel for a run time that cannot be estimated."""
 
 
 class RunTimes(NamedTuple):
     """What every job has `declared`, and the row of `likes` that lists its kinds, nearest first.
 
-    `runs` has the latest runs of each kind as a ring, `learned` how many it has had. A job of which nothing is known is taken to
-    run for `unknown_s`.
+    `runs` has the latest runs of each kind as a ring, `learned` how many it has had. A job without a declared run time
+    or history is assumed to run for `unknown_s`.
     """
 
     declared: Floats
@@ -48,7 +48,7 @@ def new_run_times(declared: Floats, examples: Sequence[gangs.Gang], row: Ints) -
 
 @jit.inner
 def learn(known, job, ran_s):  # type: ignore[no-untyped-def]
-    """Take note of a job that has ended."""
+    """Record the run time of a finished job."""
     for i in range(known.likes.shape[1]):
         kind = known.likes[known.row[job], i]
         known.runs[kind, known.learned[kind] % known.runs.shape[1]] = np.rint(ran_s)
@@ -77,7 +77,7 @@ def expected_end(known, job, started, now):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _median_of_longer(known, kind, ran_s):  # type: ignore[no-untyped-def]
-    """Return the higher median of a kind's runs that were longer than a time, twice that time without any."""
+    """Return the upper median of a kind's run times above `ran_s`, or twice `ran_s` if there are none."""
     count = min(known.runs.shape[1], known.learned[kind])
     longer = 0
     for i in range(count):

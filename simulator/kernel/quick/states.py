@@ -1,4 +1,4 @@
-"""All that a replay with the queue ``quick`` has, and places on its fleet as it is or will be: twin of ``machine_state``."""
+"""The state of a ``quick`` replay, and placement on the current or future cluster: twin of ``machine_state``."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -18,17 +18,19 @@ Floats = NDArray[np.float64]
 NOBODY = replay.NOBODY
 
 JOB, ROWS = range(2)
-"""Places in ``Plans.kept``: the job for which nodes are kept, and how many."""
+"""Indexes into ``Plans.kept``: the job with the reservation, and the number of reserved nodes."""
 
 UNTIL, SEARCH_AT, WAKES_AT = range(3)
-"""Places in ``Plans.time``: when that job is expected to start, when a wait for a better place ends, and the next wake-up."""
+"""Indexes into ``Plans.time``: that job's expected start, the end of a wait for more bandwidth, and the next wake-up."""
 
 
 class Rules(NamedTuple):
-    """The queue's settings; by class, how many times `earlier` its jobs are due, and their `best` bandwidth on the empty fleet.
+    """The queue's settings.
 
-    `undeclared_s` is the time until the deadline of a job that declares no run time, by class.
-    Constants of the machine are passed too: numba would keep code with their old values.
+    By class, `earlier` divides the time until the starvation deadline, and `best` is the bandwidth on an empty cluster.
+
+    `undeclared_s` is the time until the deadline of a job that declares no run time, by class. Constants of the
+    decision machine are passed too: numba would keep code with their old values.
     """
 
     stretch: float
@@ -42,7 +44,9 @@ class Rules(NamedTuple):
 
 
 class Plans(NamedTuple):
-    """What is kept, and until when; `kept_rows` are the nodes. `empty` has the free pod slots of each node without jobs.
+    """The current reservation and its end; `kept_rows` are the nodes.
+
+    `empty` has the free pod slots of each node without jobs.
 
     `running` and `ends` are buffers: the jobs that run, and by job its expected end.
     """
@@ -103,7 +107,7 @@ def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
 
 @jit.inner
 def find(s, job):  # type: ignore[no-untyped-def]
-    """Write a place for a job into its slots, and return the bandwidth there or ``NO_ROOM``."""
+    """Write a placement for a job into its slots, and return the bandwidth there or ``NO_ROOM``."""
     if s.classes.whole[s.jobs.kind[job]] > s.counts.free_in[0]:
         return replay.NO_ROOM
     return replay.find(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, s.ganged, job)
@@ -111,7 +115,7 @@ def find(s, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def find_allowed(s, job):  # type: ignore[no-untyped-def]
-    """Return what `find` does, without the nodes that are kept for a job which this one would delay."""
+    """Like `find`, but exclude the reserved nodes if this job would delay the job that they are reserved for."""
     kept = s.plans.kept[JOB]
     left_s = s.plans.time[UNTIL] - s.run.time[replay.NOW]
     in_time = left_s - queues.step_s(s.queue, job) > -0.0005  # the machine rounds to milliseconds
@@ -133,13 +137,13 @@ def find_allowed(s, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def hold(s, job, takes):  # type: ignore[no-untyped-def]
-    """Take what the slots of a job say, or give it back."""
+    """Allocate the resources in a job's slots if `takes` is true, otherwise free them."""
     replay.hold(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, job, takes)
 
 
 @jit.inner
 def list_running(s):  # type: ignore[no-untyped-def]
-    """Fill ``plans.running`` with the places in the heap of the jobs that run, and ``plans.ends``; return how many they are."""
+    """Fill ``plans.running`` with the heap indexes of the running jobs, set ``plans.ends``, and return the job count."""
     run, count = s.run, 0
     for at in range(run.totals[replay.HEAP] + run.totals[replay.BEGUN]):
         job = run.heap_job[at]
@@ -152,13 +156,13 @@ def list_running(s):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def running(s, turn):  # type: ignore[no-untyped-def]
-    """Return a job of those that were listed."""
+    """Return the job at index `turn` of ``plans.running``."""
     return s.run.heap_job[s.plans.running[turn]]
 
 
 @jit.inner
 def bring_first_end(s, turn, count):  # type: ignore[no-untyped-def]
-    """Bring that of the listed jobs from a turn on to the front which is expected to end first; of equals the older one."""
+    """Swap the job of ``plans.running[turn:count]`` with the earliest expected end to `turn`. Older jobs win ties."""
     listed = s.plans.running
     first = turn
     for i in range(turn + 1, count):
@@ -177,7 +181,7 @@ def _end(run, plans, at):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _set_kept_up(s, up):  # type: ignore[no-untyped-def]
-    """Close the nodes that are kept, or open them; their GPUs still count as free in prices."""
+    """Make the reserved nodes schedulable or unschedulable. Their GPUs still count as free in prices."""
     for i in range(s.plans.kept[ROWS]):
         s.nodes.up[s.plans.kept_rows[i]] = up
         rows.note(s.scored, s.plans.kept_rows[i])
@@ -185,7 +189,7 @@ def _set_kept_up(s, up):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _widest(s, p, at):  # type: ignore[no-untyped-def]
-    """Return the widest ring for pod p that an open node has when it is empty, among those of ``Pods.best[at]``."""
+    """Return the widest ring for pod p on an emptied schedulable node, among the nodes of ``Pods.best[at]``."""
     nodes, widest = s.nodes, 0
     for row in range(len(nodes.up)):
         if nodes.up[row] and nodes.gpus[row] >= s.pods.gpus[p] and rules.has_unknown_links(nodes, row) == (at != p):
