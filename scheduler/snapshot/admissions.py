@@ -1,4 +1,7 @@
-"""Which nodes of a fleet take a pod, as a mask: each label is read once per fleet, each rule once per distinct value."""
+"""Evaluates a pod's node selector, affinity and tolerations against all nodes, as Boolean masks.
+
+Each label is read once per topology, and each requirement is evaluated once per distinct label value.
+"""
 
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
@@ -17,7 +20,7 @@ Value = TypeVar("Value", bound=Hashable)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Column(Generic[Value]):
-    """One property of all nodes: its distinct values, and for every node which of them it has."""
+    """A dictionary-encoded node property: node `n` has the value `values[code[n]]`."""
 
     values: tuple[Value, ...]
     code: NDArray[np.intp]
@@ -25,14 +28,14 @@ class Column(Generic[Value]):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Admitted:
-    """Nodes that take a pod.
+    """Masks of the nodes that satisfy a pod's node constraints.
 
     Attributes
     ----------
     selected, tolerated : ndarray of bool, shape (N,)
-        By selector and affinity, and by taints.
+        The nodes that match the selector and affinity, and the nodes whose taints the pod tolerates.
     open : ndarray of bool, shape (N,), or None
-        In no domain that is closed to the pod, also by what it asks of other pods; None if nothing is closed to it.
+        The nodes that pass transient constraints: excluded domains and inter-pod rules. None if the pod has none.
     """
 
     selected: Mask
@@ -41,17 +44,17 @@ class Admitted:
 
     @property
     def lasting(self) -> Mask:
-        """Return the nodes that are fit wherever other pods run."""
+        """Return the nodes that pass the selector, affinity and taint checks, ignoring transient constraints."""
         return np.asarray(self.selected & self.tolerated)
 
     @property
     def both(self) -> Mask:
-        """Return the nodes that are fit in every respect."""
+        """Return the nodes that satisfy both the permanent and the transient constraints."""
         return self.lasting if self.open is None else np.asarray(self.lasting & self.open)
 
 
 def admitted(fleet: topologies.Topology, wanted: node_admission.Admission) -> Admitted:
-    """Return which nodes take a pod."""
+    """Evaluate a pod's node constraints against every node."""
     selected = np.ones(len(fleet.nodes), dtype=np.bool_)
     passing = [requirement for requirement in wanted.selector if requirement.passing]
     for requirement in wanted.selector:
@@ -69,24 +72,27 @@ def admitted(fleet: topologies.Topology, wanted: node_admission.Admission) -> Ad
 
 
 def asked_by(gang: gangs.Gang) -> frozenset[node_admission.Admission]:
-    """Return what the pods of a gang say of their nodes, with all their alternatives."""
+    """Return the distinct node constraints of the gang's roles, including those of alternative requests."""
     return frozenset(each.nodes for role in gang.roles for each in (role.request, *role.request.alternatives))
 
 
 def of_any_pod(fleet: topologies.Topology, gang: gangs.Gang) -> Admitted:
-    """Return which nodes take a pod of a gang. In `Admitted.lasting` and `Admitted.both`, one pod is fit in all respects."""
+    """Return masks of the nodes on which at least one pod of the gang is allowed.
+
+    A node is in `Admitted.lasting` or `Admitted.both` only if a single pod passes all the respective checks.
+    """
     masks = [admitted(fleet, wanted) for wanted in asked_by(gang)]
     return Admitted(*np.logical_or.reduce([(mask.selected, mask.lasting, mask.both) for mask in masks]))
 
 
 def rows_of(fleet: topologies.Topology, domain: str) -> slice | None:
-    """Return the part of a mask that a domain has; None for a name that the fleet does not have."""
+    """Return the slice of node rows in the named domain, or None if there is no such domain."""
     vertex = trees.vertices(fleet.tree).get(domain)
     return None if vertex is None else slice(fleet.tree.first_node[vertex], fleet.tree.last_node[vertex])
 
 
 def _open(fleet: topologies.Topology, closed: Iterable[str]) -> Mask:
-    """Return the nodes outside some domains; names that the fleet does not have close nothing."""
+    """Return a mask of the nodes outside the domains in `closed`. Unknown domain names are ignored."""
     mask = np.ones(len(fleet.nodes), dtype=np.bool_)
     for name in closed:
         if (there := rows_of(fleet, name)) is not None:
@@ -100,7 +106,7 @@ def tainted(fleet: topologies.Topology) -> bool:
 
 
 def _holds(fleet: topologies.Topology, requirement: node_admission.Requirement) -> Mask:
-    """Return the nodes that fulfil a requirement."""
+    """Return a mask of the nodes that match a label or field requirement."""
     if requirement.field:
         column = _names(fleet) if requirement.key == node_admission.NAME else _column(None for _ in fleet.nodes)
     else:
@@ -110,12 +116,12 @@ def _holds(fleet: topologies.Topology, requirement: node_admission.Requirement) 
 
 @fleet_caches.per_fleet(256)
 def labelled(fleet: topologies.Topology, key: str) -> Column[str | None]:
-    """Return the values of a label, None for nodes without it."""
+    """Return each node's value of the label `key`, with None for nodes that lack the label."""
     return _column(dict(node.labels).get(key) for node in fleet.nodes)
 
 
 def compared(fleet: topologies.Topology, key: str) -> Column[str | None]:
-    """Return the values of a label by which rules between pods compare nodes; the name stands for the host name."""
+    """Return each node's value of an inter-pod topology key. For the hostname key, the node name is used."""
     return _names(fleet) if key == levels.HOSTNAME else labelled(fleet, key)
 
 
@@ -136,6 +142,6 @@ def _column(values: Iterable[Value]) -> Column[Value]:
 
 
 def may_use(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]) -> bool:
-    """Return whether the selectors, volumes and tolerations of a gang let a pod of it into one of some domains."""
+    """Return whether the gang's selectors, volumes and tolerations allow any of its pods in any of `domains`."""
     usable = fleet.tree.sums(of_any_pod(fleet, gang).lasting.astype(np.int64))
     return any(usable[vertex] for vertex in domains)

@@ -1,6 +1,7 @@
-"""Many grants taken or released at once: `state.Snapshot.take` and `release` for hundreds of pods, as columns.
+"""Vectorised versions of `Snapshot.take` and `Snapshot.release`, for hundreds of grants at once.
 
-The one place beside ``state`` that changes the occupancy arrays; tests hold it to taking and releasing one by one.
+Apart from `snapshots`, only this module changes the occupancy arrays. Tests check that it gives the same results as
+applying the grants one by one.
 """
 
 from collections.abc import Sequence
@@ -14,12 +15,12 @@ from scheduler.snapshot import snapshots, topologies
 Ints = NDArray[np.int64]
 
 FEW = 16
-"""Below so many grants, one by one is as fast."""
+"""With fewer grants than this, a loop is as fast as the vectorised code."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Sums:
-    """What grants take of each of their nodes; `once` is False if two of them name the same GPU or NIC."""
+    """Per-node totals of several grants. `once` is False if two of the grants use the same GPU or NIC."""
 
     nodes: Ints
     pods: Ints
@@ -80,12 +81,13 @@ def release_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant])
 
 
 def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: NDArray[np.intp]) -> snapshots.Snapshot:
-    """Return the snapshot of another fleet.
+    """Return a snapshot of the new topology `fleet` that keeps the occupancy of the unchanged nodes in `before`.
 
     Parameters
     ----------
     source : ndarray of intp, shape (N,)
-        For each of its nodes the row of an equal machine in `before`, whose occupancy it gets; -1 leaves it free and up.
+        For each node of `fleet`, the row of the identical node in `before`. A node with -1 starts empty and
+        schedulable.
     """
     after = snapshots.empty(fleet)
     new = np.flatnonzero(source >= 0)
@@ -108,9 +110,9 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
 def hold_copies(
     snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], counts: Sequence[int]
 ) -> list[bool]:
-    """Take the CPU, memory and pod slots of a grant so often on each of some distinct nodes; return where all were free.
+    """Allocate the CPU, memory and pod slots of `grant` `counts[i]` times on each of the distinct `nodes[i]`.
 
-    The other nodes stay as they are.
+    Return for each node whether all its copies fit. A node on which they do not fit is left unchanged.
     """
     rows, times = np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64)
     amounts = (
@@ -127,7 +129,7 @@ def hold_copies(
 
 
 def _plain(grants: Sequence[snapshots.Grant]) -> bool:
-    """Return whether columns are worth while: many grants, of whole GPUs only."""
+    """Return whether the vectorised path applies: there are many grants, and all GPUs in them are whole."""
     return len(grants) >= FEW and all(map(_is_plain, grants))
 
 
@@ -137,7 +139,7 @@ def _is_plain(grant: snapshots.Grant) -> bool:
 
 
 def _take_each(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
-    """Take grants one by one, and give them back when one is not free."""
+    """Allocate the grants one by one. If one does not fit, undo the earlier ones and raise."""
     for turn, grant in enumerate(grants):
         try:
             snapshot.take(grant)
@@ -148,7 +150,6 @@ def _take_each(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) 
 
 
 def _sums(grants: Sequence[snapshots.Grant]) -> _Sums:
-    """Add grants up by node."""
     columns = np.array([(g.node, g.cpu_milli, g.memory_mib, g.mask, g.nic_mask) for g in grants], dtype=np.int64)
     nodes, row = np.unique(columns[:, 0], return_inverse=True)
     cpu, memory = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
@@ -163,7 +164,7 @@ def _sums(grants: Sequence[snapshots.Grant]) -> _Sums:
 
 
 def _free(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
-    """Return whether all of it is free."""
+    """Return whether all resources in `sums` are free, on schedulable nodes."""
     rows = sums.nodes
     return bool(
         sums.once
@@ -177,7 +178,7 @@ def _free(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
 
 
 def _held(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
-    """Return whether all of it is held, as far as the occupancy shows."""
+    """Return whether all resources in `sums` are allocated in the snapshot, so that they can be freed."""
     rows, fleet = sums.nodes, snapshot.topology
     return bool(
         sums.once
@@ -192,13 +193,13 @@ def _held(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
 
 
 def _bits(snapshot: snapshots.Snapshot, sums: _Sums) -> NDArray[np.int32]:
-    """Return the GPUs of the sums as 0 and 1, shape (nodes, GPUs)."""
+    """Expand the GPU masks of `sums` into a 0/1 matrix of shape (nodes, GPUs)."""
     columns = np.arange(snapshot.topology.width, dtype=np.uint32)
     return (sums.gpus[:, None] >> columns & np.uint32(1)).astype(np.int32)
 
 
 def _apply(snapshot: snapshots.Snapshot, sums: _Sums, sign: int) -> None:
-    """Add the sums to what is free (+1), or subtract them (-1)."""
+    """Add `sums` to the free resources if `sign` is +1, or subtract them if it is -1."""
     rows = sums.nodes
     snapshot.pods_free[rows] += sign * sums.pods
     snapshot.cpu_free[rows] += sign * sums.cpu
@@ -215,6 +216,6 @@ def _apply(snapshot: snapshots.Snapshot, sums: _Sums, sign: int) -> None:
 
 
 def _tag(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], sign: int) -> None:
-    """Count the pods hosted by kind; those without GPUs are not counted."""
+    """Add `sign` for each grant to `Snapshot.tags`, the per-node pod counts by GPU count. Skip pods without GPUs."""
     where = np.array([(g.node, g.mask.bit_count()) for g in grants if g.mask], dtype=np.int64).reshape(-1, 2)
     np.add.at(snapshot.tags, (where[:, 0], where[:, 1]), sign)

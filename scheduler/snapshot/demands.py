@@ -1,4 +1,4 @@
-"""One pod request compiled against a topology: numbers instead of names."""
+"""Compiles a pod's request against a topology into per-node masks of the eligible devices."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -10,34 +10,37 @@ from scheduler.model import devices, requests
 from scheduler.snapshot import admissions, device_groups, topologies
 
 ALL_GPUS = 0xFFFF_FFFF
-"""For pods without GPUs every GPU suits; so does every NIC where none is closed."""
+"""The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
 
 Layouts = tuple[tuple[int, tuple[int, ...]], ...]
-"""Masks of GPUs of a node, each with the slice masks at which these have a MIG profile: static partitions may differ."""
+"""Pairs of a GPU mask and the slice masks at which those GPUs offer a MIG profile.
+
+A node can have several pairs, because its GPUs may have different static partitions.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Demand:
-    """What a pod asks for, ready for array arithmetic.
+    """A pod's request, compiled into arrays for one topology.
 
     Attributes
     ----------
     eligible : ndarray of uint32, shape (N,)
-        GPUs of each node whose model (and MIG mode, and sharing) suits the request; all bits for CPU-only pods. Nothing on
-        nodes that do not take the pod.
+        Each node's GPUs whose model, MIG mode and sharing mode match the request. All bits are set for CPU-only pods,
+        and none on nodes that fail the pod's node constraints.
     partitions : tuple of (int, ...), one entry per node shape
-        For MIG requests the slice masks at which an instance may be put, best start first; else (). Those of the first
-        GPU that has the profile: `layouts` has those of all.
+        For MIG requests, the slice masks at which an instance may be put, best first; otherwise (). They describe the
+        first GPU that has the profile, whereas `layouts` covers all GPUs.
     admitted : Admitted or None
-        Which nodes take the pod; None if all do.
+        The nodes that satisfy the pod's node constraints, or None if all do.
     groups : DeviceGroups or None
-        Devices among which its constraints let it choose; None for all.
+        The device groups that the pod's device constraints define, or None without constraints.
     eligible_nics : ndarray of uint32, shape (N,), or None
-        NICs of each node that suit the request; None if all do.
+        Each node's NICs that match the request, or None if all do.
     parts : tuple of (int, ndarray of uint32, shape (N,))
-        For each of the request's `gpu_parts` its count and the GPUs that suit it, of which only the eligible count.
+        For each of the request's `gpu_parts`, its count and its matching GPUs. Only GPUs in `eligible` may be used.
     layouts : tuple of Layouts, one entry per node shape
-        For MIG requests; else ().
+        Empty unless the request is for MIG partitions.
     """
 
     request: requests.PodRequest
@@ -56,12 +59,12 @@ class Demand:
     layouts: tuple[Layouts, ...] = ()
 
     def suiting_nics(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
-        """Return which NICs suit among those that are free, as masks of some nodes."""
+        """Return, for each of `nodes`, the mask of the free NICs that match the request."""
         return free[nodes] if self.eligible_nics is None else free[nodes] & self.eligible_nics[nodes]
 
     @property
     def total_gpu_milli(self) -> int:
-        """Return the GPU milli of one pod, 0 for MIG and CPU-only pods."""
+        """Return the milli-GPUs that one pod requests, or 0 for MIG and CPU-only pods."""
         return self.request.total_gpu_milli
 
 
@@ -96,7 +99,7 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
 
 
 def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
-    """Return the GPUs of every node that suit a part of a pod."""
+    """Return, for each node, the mask of the GPUs that match one part of a pod's GPU request."""
     single = requests.PodRequest(
         gpus=1, gpu_milli=1 if part.shared else devices.WHOLE_GPU_MILLI, gpu_models=part.models
     )
@@ -108,7 +111,10 @@ def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.u
 def _close(
     fleet: topologies.Topology, pod: requests.PodRequest, names: Iterable[str], eligible: NDArray[np.uint32]
 ) -> NDArray[np.uint32] | None:
-    """Take the single GPUs that are closed to a pod out of the masks; return the masks of its NICs, None if none is closed."""
+    """Clear the excluded GPUs in `names` from `eligible`, in place, and return per-node masks of the allowed NICs.
+
+    A name has the form ``node/device,device``. The result is None if no NIC is excluded.
+    """
     nics: NDArray[np.uint32] | None = None
     for name in names if pod.gpus or pod.nics else ():
         node, _, closed = name.rpartition("/")
@@ -135,7 +141,7 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
     if pod.kind is not requests.RequestKind.MIG:
         return sum(1 << gpu.index for gpu in suitable), ()
     placements = [(gpu, masks) for gpu in suitable if gpu.mig_enabled and (masks := tuple(gpu.model.layouts(pod.mig)))]
-    # One name can mean two shapes (1g.10gb of A100-40 and of A100-80): a node with both offers only its first kind.
+    # A profile name can mean two geometries (1g.10gb on A100-40 and A100-80). A node with both offers only the first.
     offered = {gpu.model.name for gpu, masks in placements if masks == placements[0][1]}
     alike: dict[tuple[int, ...], int] = {}
     for gpu, masks in placements:

@@ -1,4 +1,4 @@
-"""Devices of a node that agree in an attribute, as masks for every kind of machine: what device constraints choose among."""
+"""Groups a node's devices by attribute value, for DRA's `matchAttribute` and `distinctAttribute` constraints."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,14 +14,15 @@ Masks = NDArray[np.uint32]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DeviceGroups:
-    """The groups from which a pod's devices come, by shape of node.
+    """For each node shape, the groups of devices that have equal values of a pod's constrained attributes.
 
     Attributes
     ----------
     rule : DeviceConstraint
-        Scope and sets; its attribute is one of those that were compared.
+        The pod's first constraint, which gives the scope and the sets. The groups reflect the attributes of all
+        constraints.
     gpus, nics : ndarray of uint32, shape (S, J)
-        Members of each group; 0 for groups that a shape does not have.
+        The members of each group, or 0 for groups that a shape does not have.
     """
 
     rule: requests.DeviceConstraint
@@ -30,12 +31,12 @@ class DeviceGroups:
 
     @property
     def parts_kinds(self) -> bool:
-        """Return whether the GPUs of a pod have to differ from its NICs too."""
+        """Return whether a distinct constraint spans GPUs and NICs, so that no GPU may share a group with a NIC."""
         return self.rule.distinct and self.rule.gpus and self.rule.nics
 
 
 def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups | None:
-    """Return the groups that a pod's constraints make of the devices of each shape, None without constraints."""
+    """Group each node shape's devices by the attributes that the pod constrains. Return None without constraints."""
     if not pod.device_constraints:
         return None
     attributes = tuple(rule.attribute for rule in pod.device_constraints)
@@ -45,7 +46,7 @@ def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups
 
 @fleet_caches.per_fleet(64)
 def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks]:
-    """Group the devices of each shape by their values of some attributes."""
+    """Return the GPU masks and the NIC masks of the devices with equal `attributes`, indexed by node shape and group."""
     by_shape = [_grouped(shape.machine, attributes) for shape in fleet.shapes]
     width = max((len(groups) for groups in by_shape), default=0) or 1
     tables = np.zeros((2, len(by_shape), width), dtype=np.uint32)
@@ -56,7 +57,7 @@ def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Ma
 
 
 def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tuple[int, int]]:
-    """Return ``(GPU mask, NIC mask)`` of the devices of each value, in the order of the first device."""
+    """Return ``(GPU mask, NIC mask)`` for each group of devices with equal `attributes`, in order of first device."""
     masks: dict[tuple[object, ...], list[int]] = {}
     every: tuple[devices.Gpu | devices.Nic, ...] = (*machine.gpus, *machine.nics)
     for device in every:

@@ -1,6 +1,6 @@
-"""Caches of what follows from a fleet, which keep only the latest fleets.
+"""A cache decorator for functions of a topology that retains only the most recently used topologies.
 
-A cache with the fleet in its key would keep as many fleets as it has entries, and each node that comes or goes makes one.
+Every node change creates a new topology, so a plain LRU cache could keep one topology alive per entry.
 """
 
 from collections.abc import Callable
@@ -10,13 +10,13 @@ from typing import Any, TypeVar, cast
 from scheduler.snapshot import topologies
 
 FLEETS = 8
-"""Fleets that are asked about in turn: that of the machine, and those of what-if questions."""
+"""How many topologies are cached: enough for the decision machine's and for those of what-if queries."""
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 def per_fleet(size: int) -> Callable[[Function], Function]:
-    """Cache so many results for each fleet, of a function whose first parameter is `fleet`."""
+    """Return a decorator that caches `size` results per topology, for a function whose first parameter is `fleet`."""
 
     def decorate(function: Function) -> Function:
         @lru_cache(maxsize=FLEETS)

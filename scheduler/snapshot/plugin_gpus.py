@@ -1,7 +1,7 @@
-"""The GPUs of a device plugin are interchangeable: a grant's mask says how many it holds, and the kubelet knows which.
+"""Assigns nominal GPU indices on device-plugin nodes, where only the kubelet knows which GPUs a pod really has.
 
-The engine chooses free indices for the pods that it places. Pods that run already come with any mask of the right size, and
-are moved to free indices here.
+On such a node only the size of a grant's mask matters. The engine chooses free indices for the pods that it places.
+Pods that are already running arrive with an arbitrary mask of the right size, which this module remaps to free indices.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -18,7 +18,7 @@ def are_on_plugin_node(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> 
 
 
 def on_free(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:
-    """Return a grant with as many free GPUs as its node has for it; any other node's grant as it is."""
+    """Remap a grant on a device-plugin node to free GPU indices. Return any other grant unchanged."""
     if not (grant.mask and are_on_plugin_node(snapshot, grant)):
         return grant
     return _moved(grant, _free(snapshot, grant.node))
@@ -27,12 +27,13 @@ def on_free(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.G
 def all_on_free(
     snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], yielding: Callable[[int], int]
 ) -> tuple[snapshots.Grant, ...]:
-    """Return grants with free GPUs, no two with the same.
+    """Remap the grants on device-plugin nodes to free GPU indices that do not overlap.
 
     Parameters
     ----------
     yielding : callable
-        Returns for the row of a node the mask of the GPUs whose holders will step aside.
+        Given a node's row, returns the mask of allocated GPUs that count as free because their holders will give them
+        up.
     """
     free: dict[int, int] = {}
     moved = list(grants)
@@ -46,18 +47,21 @@ def all_on_free(
 
 
 def overlap(snapshot: snapshots.Snapshot, grants: Iterable[snapshots.Grant]) -> bool:
-    """Return whether some grants have indices that are held: other holders have moved there since these were chosen."""
+    """Return whether any grant on a device-plugin node uses GPU indices that are no longer free.
+
+    That happens when other pods were remapped to the indices after the grants were chosen.
+    """
     with_gpus = (grant for grant in grants if grant.mask and are_on_plugin_node(snapshot, grant))
     return any(grant.mask & ~int(snapshot.free_mask[grant.node]) for grant in with_gpus)
 
 
 def _free(snapshot: snapshots.Snapshot, row: int) -> int:
-    """Return the mask of the GPUs that nobody holds, also on a node that is down."""
+    """Return the mask of a node's unallocated GPUs, even if the node is unschedulable."""
     return sum(1 << gpu for gpu, left in enumerate(snapshot.gpu_free[row].tolist()) if left == snapshots.FULL)
 
 
 def _moved(grant: snapshots.Grant, free: int) -> snapshots.Grant:
-    """Return a grant with the first free indices. Where these are too few it keeps its size, and so does not fit."""
+    """Remap a grant to the lowest GPU indices in `free`. If too few are free, it keeps its size and will not fit."""
     count = grant.mask.bit_count()
     indices = sorted(range(max(count, free.bit_length())), key=lambda gpu: not free >> gpu & 1)
     return replace(grant, mask=sum(1 << gpu for gpu in indices[:count]), order=())

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 Ints = NDArray[np.int64]
 
 IMPOSSIBLE = -1
-"""No path: below every bandwidth."""
+"""The value for a path that does not exist. It is lower than any bandwidth."""
 
 
 def popcounts(bits: int) -> Ints:
@@ -123,7 +123,7 @@ def _sums(weight: Ints, forbidden: int) -> Ints:
 
 
 def _trace(weight: Ints, sums: Ints) -> tuple[int, ...]:
-    """Walk the table of sums back from the best closed tour."""
+    """Reconstruct the vertex order of the best cycle by backtracking through the table `sums`."""
     mask = len(sums) - 1
     order = [int(np.argmax(sums[mask] + weight[:, 0]))]
     while order[-1]:

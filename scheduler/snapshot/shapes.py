@@ -1,4 +1,4 @@
-"""Node shapes: the classes of identically wired machines, each with tables over the sets of its GPUs."""
+"""Groups identically wired nodes into node shapes, each with lookup tables over the subsets of its GPUs."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -20,7 +20,7 @@ class NodeShape:
     Attributes
     ----------
     machine : NodeTopology
-        One of them. Its name, uuids, labels and capacities say nothing about the others.
+        A representative. The others may differ in name, UUIDs, labels and capacities.
     gpus : int
     tables : Subsets
         Shared by all shapes with the same links and distances.
@@ -40,13 +40,13 @@ class NodeShape:
     tables: subsets.Subsets
 
     def best(self, k: int, free: int) -> int:
-        """Return the mask of the best `k` GPUs among those of the mask `free`; 0 if there are fewer, or ``k`` is 0.
+        """Return the mask of the best `k` GPUs in the mask `free`, or 0 if there are fewer or `k` is 0.
 
         Notes
         -----
-        The order: widest bottleneck ring; most NVLink bandwidth inside; alignment of PCIe, NUMA and NICs; what the
-        GPUs left free still offer to later pods, so that pairs and islands are not broken for nothing; lowest mask.
-        One look-up for up to 8 GPUs, a search of at most 12,870 subsets with a memory beyond.
+        The criteria, in order, are ring bandwidth, total NVLink bandwidth, alignment of PCIe, NUMA and NICs, the
+        quality of the GPUs left free (to keep NVLink pairs and islands intact), and the lowest mask. Nodes with up to 8
+        GPUs need one lookup. Larger nodes need a memoised search of at most 12,870 subsets.
         """
         return self.tables.best_of(k, free)
 
@@ -75,7 +75,7 @@ class NodeShape:
         return self.tables.nics(mask, count, free)
 
     def nic_grade(self, free: int) -> int:
-        """Return the best grade among the NICs of the mask `free`; 0 is that of rails, and of an empty mask."""
+        """Return the best (lowest) grade among the NICs in `free`. Rail NICs have grade 0, as does an empty mask."""
         grades = self.tables.wires.nic_grade
         return min((grade for nic, grade in enumerate(grades) if free >> nic & 1), default=0)
 
@@ -118,14 +118,15 @@ def classify(machines: tuple[nodes.NodeTopology, ...]) -> tuple[tuple[NodeShape,
 def reclassify(
     machines: tuple[nodes.NodeTopology, ...], before: Sequence[NodeShape], known: NDArray[np.int64]
 ) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
-    """Do as `classify`, and read the wiring only of new machines.
+    """Group machines of identical wiring like `classify`, but read the wiring only of new machines.
 
     Parameters
     ----------
     before : sequence of NodeShape
-        Those of an earlier fleet. One whose first machine is still the first stays the same object, so its caches stay.
+        The shapes of the previous topology. A shape whose first machine is unchanged is reused, which preserves its
+        caches.
     known : ndarray of int64, shape (N,)
-        Index into `before` for every machine, -1 for a new one.
+        Each machine's index into `before`, or -1 for a new machine.
     """
     numbers = {wiring.identity(shape.machine): number for number, shape in enumerate(before)}
     number = known.copy()

@@ -1,7 +1,7 @@
-"""What is free now: the fleet's occupancy as a handful of integer arrays.
+"""The cluster's free resources, as a few integer arrays.
 
-Only this file changes those arrays. Every change is a `Grant` that is taken or given back, so that taking and giving
-back is the identity, and every change stamps its node with a new version, so that caches re-read only what moved.
+Only this module and `bulk` change the arrays. Resources are allocated and freed as a `Grant`, so freeing exactly undoes
+allocating. Every change stamps its node with a new version, so that caches reread only the changed nodes.
 """
 
 from dataclasses import dataclass, field
@@ -18,31 +18,31 @@ FULL = devices.WHOLE_GPU_MILLI
 
 
 class InvariantError(AssertionError):
-    """The occupancy contradicts itself: a defect of this program, never of its input."""
+    """The occupancy is inconsistent. This always indicates a bug in the scheduler, never bad input."""
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """What one pod holds on one node.
+    """The node, devices and other resources allocated to one pod.
 
     Attributes
     ----------
     node : int
-        Row of the node.
+        The node's row.
     mask : int
-        GPUs touched, one bit each: whole ones, the one shared GPU, or the GPUs that carry the partitions.
+        One bit for each GPU used: whole GPUs, the shared GPU, or the GPUs that carry the partitions.
     milli : int
-        Milli-shares taken of each GPU in `mask`; 0 for partitions.
+        The thousandths allocated of each GPU in `mask`, or 0 for partitions.
     partitions : tuple of (int, int)
         ``(GPU, slice mask)`` of every MIG partition.
     order : tuple of int
-        The GPUs in rank order inside the pod (best ring first); () means ascending.
+        The GPUs in rank order inside the pod, along the best ring. Empty means ascending.
     nic_mask : int
-        NICs held, one bit each.
+        One bit for each allocated NIC.
     pods : int
-        Pod slots: 1, or 0 for what is held beside a pod that is counted elsewhere.
+        Pod slots: 1, or 0 for extra resources of a pod that is counted elsewhere.
     resources : tuple of (str, int)
-        Whatever else nodes have a number of.
+        Other countable node resources, such as extended resources.
     """
 
     node: int
@@ -59,18 +59,19 @@ class Grant:
 
     @property
     def gpus(self) -> tuple[int, ...]:
-        """Return the GPU indices in their order."""
+        """Return the GPU indices in rank order, or ascending if the grant has no order."""
         return self.order or tuple(i for i in range(self.mask.bit_length()) if self.mask >> i & 1)
 
     @property
     def gpu_milli(self) -> int:
-        """Return the milli-GPU that it holds; a memory slice of a partition counts as an eighth of its GPU."""
+        """Return the allocated milli-GPUs. Each memory slice of a MIG partition counts as an eighth of a GPU."""
         return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
 
     def on(self, node: int) -> "Grant":
-        """Return the same on another row.
+        """Return a copy of this grant for another node.
 
-        The constructor of a frozen class takes six times as long, which was a third of the time to place a large gang.
+        This bypasses the frozen constructor, which is six times slower and took a third of the time to place a large
+        gang.
         """
         copy: Any = _UnfrozenGrant()
         copy.node, copy.mask, copy.milli, copy.partitions = node, self.mask, self.milli, self.partitions
@@ -81,45 +82,45 @@ class Grant:
         return cast(Grant, copy)
 
     def __str__(self) -> str:
-        """Write it as decision logs have had it since 0.1.0: without `resources` if there are none."""
+        """Format the grant as decision logs have since 0.1.0, omitting `resources` if it is empty."""
         return repr(self).replace(", resources=()", "")
 
 
 class _UnfrozenGrant:
-    """Has the slots of a grant, so it can become one."""
+    """A mutable class with the slots of `Grant`, so that an instance can be filled in and then turned into one."""
 
     __slots__ = Grant.__slots__
 
 
 @dataclass(slots=True, eq=False)
 class Snapshot:
-    """Occupancy of a fleet.
+    """The free and allocated resources of every node.
 
     Attributes
     ----------
     gpu_free : ndarray of int32, shape (N, G)
-        Milli-shares left on each GPU; 0 for missing, failed and partitioned GPUs.
+        The free thousandths of each GPU, or 0 for missing, failed and partitioned GPUs.
     free_mask : ndarray of uint32, shape (N,)
-        GPUs wholly free and usable. Invariant: bit g is set exactly when ``gpu_free[n, g] == 1000`` and the node is up.
+        Entirely free, usable GPUs. Bit g is set exactly when ``gpu_free[n, g] == 1000`` and the node is up.
     slices_used : ndarray of uint16, shape (N, G)
         MIG memory slices (and media engine) in use.
     cpu_free, memory_free, pods_free : ndarray of int64, shape (N,)
-        Negative where a node has less than what runs there holds.
+        Negative on an overcommitted node.
     nic_mask : ndarray of uint32, shape (N,)
         Free NICs.
     up : ndarray of bool, shape (N,)
-        False for cordoned and failed nodes: nothing new is placed there.
+        False for unschedulable (cordoned or failed) nodes.
     failed_gpus : ndarray of uint32, shape (N,)
     tags : ndarray of int16, shape (N, 18)
-        Pods hosted by kind: column 0 shares, column k the pods with k whole GPUs (17: partitions).
+        Pod counts: column 0 for pods with shares, column k for pods with k whole GPUs, column 17 for partitions.
     free_in : ndarray of int32, shape (V,)
-        Wholly free GPUs of every domain, kept up to date by take and release.
+        The number of entirely free GPUs in each domain, maintained by `take` and `release`.
     changed : ndarray of int64, shape (N,)
-        Version at which each node last changed.
+        The version at which each node last changed.
     version : int
-        Counts the changes.
+        Incremented by every change.
     resources_used : dict of name to ndarray of int64, shape (N,)
-        What is taken of other resources; those of which nothing was ever taken are missing.
+        The allocated amounts of other resources. A resource that was never allocated has no entry.
     """
 
     topology: topologies.Topology
@@ -161,7 +162,7 @@ class Snapshot:
         )
 
     def resource_free(self, name: str) -> NDArray[np.int64]:
-        """Return what every node has left of a resource other than CPU, memory, pod slots and devices."""
+        """Return each node's free amount of a resource other than CPU, memory, pod slots and devices."""
         amounts, used = self.topology.resource(name), self.resources_used.get(name)
         return amounts if used is None else amounts - used
 
@@ -182,14 +183,14 @@ class Snapshot:
         self._apply(grant, -1)
 
     def hold(self, grant: Grant) -> None:
-        """Take a grant also on a node that is down, or has less CPU and the like than it had: what runs there runs on.
+        """Allocate the grant of a running pod, even if its node is unschedulable or short of non-device resources.
 
-        What is free may be negative then.
+        Free CPU, memory and similar amounts may become negative.
 
         Raises
         ------
         InvariantError
-            A device in the grant is not free; the occupancy is unchanged then.
+            A device in the grant is not free. The occupancy is left unchanged.
         """
         up = bool(self.up[grant.node])
         if not up:
@@ -203,23 +204,23 @@ class Snapshot:
                 self.set_up(grant.node, False)
 
     def release(self, grant: Grant) -> None:
-        """Give back exactly what `take` took.
+        """Free the resources of a grant, exactly undoing `take`.
 
         Raises
         ------
         InvariantError
-            The grant was not held; the snapshot is unchanged then.
+            The grant was not allocated. The snapshot is left unchanged.
         """
         self._check_held(grant)
         self._apply(grant, +1)
 
     def set_up(self, node: int, up: bool) -> None:
-        """Cordon a node or bring it back; what runs there keeps what it holds."""
+        """Mark a node schedulable or unschedulable. Existing allocations are not affected."""
         self.up[node] = up
         self._refresh(node)
 
     def is_free(self, node: int, gpu: int) -> bool:
-        """Return whether no pod holds any part of a GPU that has not failed."""
+        """Return whether a GPU is healthy and entirely unallocated."""
         return bool(self.gpu_free[node, gpu] == FULL and not self.slices_used[node, gpu])
 
     def set_gpu_failed(self, node: int, gpu: int, failed: bool) -> None:
@@ -241,7 +242,7 @@ class Snapshot:
         self._refresh(node)
 
     def _check_free(self, grant: Grant) -> None:
-        """Refuse what is not free; a pod that asks for no CPU or memory fits also where others have more than there is."""
+        """Raise `InvariantError` unless the grant fits. A zero CPU or memory request fits even an overcommitted node."""
         n = grant.node
         free = (
             (self.cpu_free[n] >= grant.cpu_milli or not grant.cpu_milli)
@@ -267,7 +268,7 @@ class Snapshot:
         )
 
     def _partitions_free(self, grant: Grant) -> bool:
-        """Return whether every partition finds its slices free on a GPU that holds nothing but partitions."""
+        """Return whether the grant's MIG slices are all free, on GPUs that are empty or hold only partitions."""
         used: dict[int, int] = {}
         for gpu, slices in grant.partitions:
             before = used.setdefault(gpu, int(self.slices_used[grant.node, gpu]))
@@ -277,7 +278,7 @@ class Snapshot:
         return True
 
     def _accelerators(self, kind: str, n: int) -> int:
-        """Return the free accelerators of a kind; 0 for kinds that the fleet does not have."""
+        """Return the number of free accelerators of a kind on node `n`, or 0 if the cluster has no such kind."""
         return int(self.accelerators_free[kind][n]) if kind in self.accelerators_free else 0
 
     def _check_held(self, grant: Grant) -> None:
@@ -305,16 +306,15 @@ class Snapshot:
         return sum(a.kind == kind for a in self.topology.nodes[n].accelerators)
 
     def _resource_used(self, name: str, n: int) -> int:
-        """Return what is taken of a resource on a node."""
         return int(self.resources_used[name][n]) if name in self.resources_used else 0
 
     def _shares_held(self, n: int, gpu: int) -> int:
-        """Return the milli-shares that pods hold of a GPU: none of a missing, failed or partitioned one."""
+        """Return the allocated thousandths of a GPU, or 0 if it is missing, failed or partitioned."""
         exists = gpu < self.topology.gpus[n] and not int(self.failed_gpus[n]) >> gpu & 1
         return FULL - int(self.gpu_free[n, gpu]) if exists and not self.slices_used[n, gpu] else 0
 
     def _apply(self, grant: Grant, sign: int) -> None:
-        """Add (+1) or subtract (-1) a grant."""
+        """Add a grant to the free resources if `sign` is +1, or subtract it if `sign` is -1."""
         n = grant.node
         self.cpu_free[n] += sign * grant.cpu_milli
         self.memory_free[n] += sign * grant.memory_mib
@@ -370,7 +370,7 @@ def _tag(grant: Grant) -> int:
 
 
 def empty(fleet: topologies.Topology) -> Snapshot:
-    """Return the snapshot in which everything is free and up."""
+    """Return a new snapshot in which all resources are free and all nodes are schedulable."""
     return _empty(fleet).copy()
 
 
@@ -397,12 +397,12 @@ def _empty(fleet: topologies.Topology) -> Snapshot:
 
 
 def compare(snapshot: Snapshot, other: Snapshot) -> None:
-    """Check that two snapshots of one topology say the same; versions may differ.
+    """Check that two snapshots of one topology have the same occupancy, ignoring their versions.
 
     Raises
     ------
     InvariantError
-        Names the first array and node that differ.
+        The snapshots differ. The message names the first array and node that do.
     """
     for name in _ARRAYS:
         mine, theirs = getattr(snapshot, name), getattr(other, name)

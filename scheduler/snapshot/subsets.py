@@ -1,6 +1,6 @@
-"""Tables over all subsets of a node's GPUs, computed on first use from the wiring and shared by all nodes that have it.
+"""Lookup tables over all subsets of a node's GPUs, indexed by bit mask.
 
-A set of GPUs is a bit mask, a question about it an array look-up.
+The tables are computed on first use and shared by all nodes with the same wiring.
 """
 
 from collections.abc import Callable
@@ -14,14 +14,14 @@ from scheduler.snapshot import rings, wiring
 Ints = NDArray[np.int64]
 
 DENSE_GPUS = 8
-"""Up to here the best subset is tabulated for every set of free GPUs: 3**8 pairs; larger nodes search per query."""
+"""The largest GPU count for which all best subsets are precomputed (3**8 pairs). Larger nodes search per query."""
 
 LINKS_SHIFT = 12
 BANDWIDTH_SHIFT = 40
-"""Quality is one integer: ring bandwidth, MB/s, above the sum of NVLinks, MB/s (28 bits), above alignment (12 bits)."""
+"""`Subsets.quality` packs, from high to low bits: ring MB/s, total NVLink MB/s (28 bits), alignment (12 bits)."""
 
 PROMISE_SHIFT = 20
-"""Promise is one integer: ring bandwidth above alignment (20 bits)."""
+"""`Subsets.promise` packs ring bandwidth into the high bits, and alignment into the low 20 bits."""
 
 
 class Subsets:
@@ -45,17 +45,17 @@ class Subsets:
         self._nic_bandwidths: dict[int, int] = {}
 
     def __reduce__(self) -> tuple[Callable[[wiring.Wiring], "Subsets"], tuple[wiring.Wiring]]:
-        """Have another process share its own tables too: caches go by their identity."""
+        """Unpickle through `subsets`, so that equal wirings still share one instance. Caches are keyed by its identity."""
         return subsets, (self.wires,)
 
     @cached_property
     def sizes(self) -> Ints:
-        """GPUs of every mask, shape (2**G,)."""
+        """The number of GPUs in each mask, shape (2**G,)."""
         return rings.popcounts(self.gpus)
 
     @cached_property
     def bandwidth(self) -> NDArray[np.int32]:
-        """Bottleneck ring of every mask, MB/s, shape (2**G,)."""
+        """The bottleneck bandwidth of each mask's best ring, in MB/s, shape (2**G,)."""
         return rings.bandwidths(_square(self.wires.edge_mbps))
 
     @cached_property
@@ -65,7 +65,7 @@ class Subsets:
 
     @cached_property
     def quality(self) -> Ints:
-        """One integer that orders subsets of equal size: ring, then NVLinks inside, then alignment."""
+        """A score per mask that ranks subsets of equal size by ring bandwidth, total NVLink bandwidth, then alignment."""
         links = _pair_sums(self.wires.nvlink_mbps)
         quality: Ints = (self.bandwidth.astype(np.int64) << BANDWIDTH_SHIFT) + (links << LINKS_SHIFT) + self.points
         return quality
@@ -82,7 +82,10 @@ class Subsets:
 
     @cached_property
     def promise(self) -> Ints:
-        """What every mask offers to later pods: best ring, then best alignment, summed over all sizes, shape (2**G,)."""
+        """A score of how useful each mask of free GPUs is to later pods, shape (2**G,).
+
+        It sums the best ring bandwidth over all subset sizes, and breaks ties by the same sum of alignment.
+        """
         peaks = np.maximum(self.peak_quality, 0)
         rings_offered = (peaks >> BANDWIDTH_SHIFT).sum(axis=0)
         points_offered = (peaks & (1 << LINKS_SHIFT) - 1).sum(axis=0)
@@ -91,12 +94,12 @@ class Subsets:
 
     @cached_property
     def best(self) -> NDArray[np.uint16]:
-        """Best subset of k GPUs of every mask, 0 if there is none, shape (G + 1, 2**G).
+        """The best subset of k GPUs of every mask, or 0 if there is none, shape (G + 1, 2**G).
 
         Raises
         ------
         ValueError
-            More than `DENSE_GPUS` GPUs: the table would be too large to build; ask `best_of`.
+            The node has more than `DENSE_GPUS` GPUs, so the table would be too large. Use `best_of`.
         """
         if self.gpus > DENSE_GPUS:
             raise ValueError(f"no dense table for {self.gpus} GPUs, only up to {DENSE_GPUS}")
@@ -148,7 +151,7 @@ class Subsets:
         return self._nics[key]
 
     def _search(self, k: int, free: int) -> int:
-        """Find the best subset among those of size `k`, all at once."""
+        """Return the best `k` GPUs of the mask `free` by a vectorised search of all subsets of that size."""
         masks = np.flatnonzero(self.sizes == k)
         masks = masks[masks & ~free == 0]
         masks = masks[self.quality[masks] == self.quality[masks].max()]
@@ -193,10 +196,11 @@ def _pair_sums(matrix: wiring.Matrix) -> Ints:
 
 
 def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
-    """Deal the NICs out, the best grade first: each goes to the nearest GPU of those with the fewest NICs.
+    """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask`.
 
-    Of equally near NICs a GPU takes its own rails first. Without GPUs the fastest free NICs are taken. Ties go to the
-    lowest GPU, then the lowest NIC.
+    NICs of the best grade are assigned first, each to the nearest of the GPUs that have the fewest NICs so far. Among
+    equally near NICs a GPU prefers its own rails. Without GPUs, the fastest NICs are chosen. Ties go to the lowest GPU,
+    then the lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
     held = dict.fromkeys(gpus, 0)

@@ -1,4 +1,4 @@
-"""What stays fixed while the fleet does not change: tree, machine shapes, capacities."""
+"""The static description of a cluster as arrays: its topology tree, node shapes and node capacities."""
 
 import itertools
 from collections import Counter
@@ -18,25 +18,25 @@ Columns = dict[str, NDArray[np.int64]]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Topology:
-    """A fleet compiled once; immutable and shared by all snapshots of one generation.
+    """The cluster's nodes compiled into arrays. It is immutable and shared by all snapshots of one generation.
 
     Attributes
     ----------
     nodes : tuple of NodeTopology, length N
-        In rank order: node n of every array.
+        The nodes in rank order, which is the row order of every array.
     shapes : tuple of NodeShape, length S
     shape : ndarray of int32, shape (N,)
         Index into `shapes`.
     gpus : ndarray of int32, shape (N,)
-        GPUs of each node; `width` is their maximum and the second axis of per-GPU arrays.
+        Each node's GPU count. `width` is the maximum, and the second axis of per-GPU arrays.
     all_gpus : ndarray of uint32, shape (N,)
         Mask with one bit per GPU.
     cpu_milli, memory_mib, nics, max_pods : ndarray of int64, shape (N,)
     accelerators : dict of kind to ndarray of int64, shape (N,)
     resources : dict of name to ndarray of int64, shape (N,)
-        Whatever else the nodes have a number of.
+        Other countable node resources, such as extended resources.
     tie : ndarray of int32, shape (N,)
-        Rank of each node in the content-derived total order that breaks ties; a permutation of 0..N-1.
+        Each node's rank in the content-derived order that breaks ties, a permutation of 0..N-1.
     """
 
     tree: trees.CompiledTree
@@ -58,11 +58,10 @@ class Topology:
 
     @property
     def total_gpus(self) -> int:
-        """Return the number of GPUs of the fleet."""
         return int(self.gpus.sum())
 
     def resource(self, name: str) -> NDArray[np.int64]:
-        """Return what every node has of a resource; see `requests.unstated` for one that no node names."""
+        """Return each node's capacity of a resource. If no node lists it, `requests.unstated` gives the default."""
         amounts = self.resources.get(name)
         if amounts is None:
             amounts = np.full(len(self.nodes), requests.unstated(name), dtype=np.int64)
@@ -75,7 +74,7 @@ def compile_topology(source: fabrics.Fabric, generation: int = 0, tie: Sequence[
     Parameters
     ----------
     generation : int
-        Number of the fleet's configuration; caches are keyed by it.
+        The version number of the topology, by which caches are keyed.
     tie : sequence of int, optional
         Permutation of the nodes that breaks ties last; by default the order of the nodes' names.
     """
@@ -86,15 +85,15 @@ def compile_topology(source: fabrics.Fabric, generation: int = 0, tie: Sequence[
 def recompile(
     before: Topology | None, tree: trees.CompiledTree, machines: Mapping[str, NodeTopology], generation: int
 ) -> Topology:
-    """Compile the nodes of a tree. An earlier fleet saves the work on the machines that it has too, and changes no result."""
+    """Compile a topology, reusing the rows of unchanged nodes from `before`. Reuse never changes the result."""
     names = list(map(tree.names.__getitem__, tree.vertex.tolist()))
     return _compiled(tree, names, tuple(map(machines.__getitem__, names)), before, generation, None)
 
 
 def unchanged_rows(before: Topology, machines: Sequence[NodeTopology]) -> NDArray[np.intp]:
-    """Return the row of each machine in an earlier fleet; -1 for one that is new, or has changed.
+    """Return each machine's row in `before`, or -1 if the machine is new or has changed.
 
-    Values count, not objects: the replay of a decision log reads each fleet from a file.
+    Machines are compared by value, not identity, because a replay of a decision log reads each topology from a file.
     """
     same = map(_rows_by_id(before).get, map(id, machines), itertools.repeat(-1))
     rows = np.fromiter(same, dtype=np.intp, count=len(machines))
@@ -105,7 +104,7 @@ def unchanged_rows(before: Topology, machines: Sequence[NodeTopology]) -> NDArra
     return rows
 
 
-@lru_cache(maxsize=1)  # one change asks four times
+@lru_cache(maxsize=1)  # Each topology change calls this four times.
 def _rows_by_id(fleet: Topology) -> dict[int, int]:
     return dict(zip(map(id, fleet.nodes), itertools.count()))
 
@@ -125,21 +124,21 @@ def fabric_numbers(fleet: Topology) -> NDArray[np.int64]:
 
 
 def changed_nodes(before: Topology, after: Topology) -> set[str]:
-    """Return the nodes that came, went or changed."""
+    """Return the names of the nodes that were added, removed or changed."""
     changed = np.flatnonzero(unchanged_rows(before, after.nodes) < 0).tolist()
     return {after.nodes[row].name for row in changed} | (before.row.keys() - after.row.keys())
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Splice:
-    """Makes the columns of a fleet from those of an earlier one, so that only new machines are read.
+    """Builds a topology's per-node arrays from those of the previous topology, reading only new or changed nodes.
 
     Attributes
     ----------
     source : ndarray of intp, shape (N,)
-        As `unchanged_rows` returns it.
+        The result of `unchanged_rows`.
     new : list of NodeTopology
-        The machines that have -1 there.
+        The nodes whose `source` is -1.
     """
 
     source: NDArray[np.intp]
@@ -148,7 +147,10 @@ class _Splice:
     def column(
         self, before: NDArray[np.integer] | None, read: Callable[[NodeTopology], int], default: int = 0
     ) -> NDArray[np.int64]:
-        """Return a value of each machine; `default` is that of the earlier machines if they had no such column."""
+        """Return one value per node, copied from `before` for unchanged nodes and computed by `read` for the others.
+
+        If `before` is None, the unchanged nodes get `default`.
+        """
         values = np.full(len(self.source), default, dtype=np.int64)
         if before is not None:
             values[self.source >= 0] = before[self.source[self.source >= 0]]
@@ -190,17 +192,16 @@ def _compiled(
 
 
 def _name_order(names: list[str]) -> NDArray[np.int32]:
-    """Rank the nodes by name, which renumbering a fleet does not change."""
+    """Return each node's rank in name order, which does not depend on the order of the rows."""
     rank = np.empty(len(names), dtype=np.int32)
     rank[sorted(range(len(names)), key=names.__getitem__)] = np.arange(len(names), dtype=np.int32)
     return rank
 
 
 def _count_accelerators(splice: _Splice, before: Columns) -> Columns:
-    """Count the other accelerators of every node by kind."""
-    lists = {
-        id(m.accelerators): m.accelerators for m in splice.new
-    }  # equal nodes share one, of up to a thousand slices
+    """Return, for each kind of non-GPU accelerator, its count on every node."""
+    # Identical nodes share one tuple, which can have a thousand slices.
+    lists = {id(m.accelerators): m.accelerators for m in splice.new}
     counts = {key: Counter(a.kind for a in own) for key, own in lists.items()}
 
     def column(kind: str) -> NDArray[np.int64]:
@@ -210,7 +211,7 @@ def _count_accelerators(splice: _Splice, before: Columns) -> Columns:
 
 
 def _resources(splice: _Splice, before: Columns, machines: Sequence[NodeTopology]) -> Columns:
-    """Return the amounts of every other resource that some node has."""
+    """Return the per-node capacities of each additional resource (not CPU, memory or devices) that any node lists."""
 
     def column(name: str) -> NDArray[np.int64]:
         unstated = requests.unstated(name)

@@ -1,4 +1,4 @@
-"""The fabric compiled to arrays, once per topology generation."""
+"""Compiles the tree of topology domains into arrays, once per topology generation."""
 
 import itertools
 import operator
@@ -12,13 +12,13 @@ from numpy.typing import NDArray
 from scheduler.common import lazy_imports
 from scheduler.model import fabrics
 
-with lazy_imports.deferred():  # the live scheduler makes no graphs
+with lazy_imports.deferred():  # The live scheduler never builds a graph.
     import networkx as nx
 
 Ints = NDArray[np.int32]
 
 ROOT = "cluster"
-"""Name and level of the root, in a tree that is made of paths."""
+"""The name and level of the root in a tree built by `from_paths`."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -84,7 +84,7 @@ class CompiledTree:
 
 @lru_cache(maxsize=8)
 def vertices(tree: CompiledTree) -> dict[str, int]:
-    """Return the vertices of a tree by name."""
+    """Return a map from each domain or node name to its vertex number."""
     return dict(zip(tree.names, itertools.count()))
 
 
@@ -94,7 +94,7 @@ def compile_tree(source: fabrics.Fabric) -> CompiledTree:
     Returns
     -------
     CompiledTree
-        Children keep their insertion order, so node numbers are the rank order of the fleet.
+        Children keep their insertion order, so node numbers follow the cluster's rank order.
     """
     order = [str(v) for v in nx.dfs_preorder_nodes(source.graph, source.root)]
     row = {name: i for i, name in enumerate(order)}
@@ -106,14 +106,14 @@ def compile_tree(source: fabrics.Fabric) -> CompiledTree:
 
 
 def from_paths(paths: Mapping[str, tuple[str, ...]], levels: Sequence[str]) -> CompiledTree:
-    """Return the tree of `fabrics.from_paths`, for paths that do not contradict each other.
+    """Compile the tree of `fabrics.from_paths` directly from each node's domain path. The paths must be consistent.
 
-    Building and validating the graph takes 30 times as long, too long for each node that comes or goes.
+    Building and validating the graph takes 30 times as long, which is too slow for every node change.
 
     Raises
     ------
     FabricError
-        A path of the wrong length.
+        A path has the wrong length.
     """
     children: dict[str, list[str]] = {ROOT: []}
     level_of = {ROOT: 0}
@@ -172,7 +172,7 @@ def _from_preorder(levels: tuple[str, ...], order: list[str], level_of: list[int
 
 
 def _ancestors(depth: int, level: Ints, parent: Ints, vertex: Ints) -> Ints:
-    """Climb from every node to the root and note the domain of each level passed."""
+    """Return the matrix of each node's ancestor domain at each level, with -1 where it has none."""
     ancestor = np.full((depth, len(vertex)), -1, dtype=np.int32)
     current = vertex.copy()
     columns = np.arange(len(vertex))

@@ -1,7 +1,7 @@
-"""What distinguishes one kind of machine from another: the wiring of a node without its names.
+"""Describes how a node's GPUs and NICs are connected, independently of their names.
 
-Two nodes of equal wiring share one set of tables. Names, uuids, labels and the capacities of CPU and memory are no
-part of it. Of bus ids only the order counts, and of PCIe switches and roots only which devices share them.
+Nodes with equal wiring share one set of tables. Names, UUIDs, labels, CPU and memory are not part of the wiring. Only
+the order of bus IDs matters, and only which devices share a PCIe switch or root.
 """
 
 from collections.abc import Iterable
@@ -15,7 +15,7 @@ PCIE_MBPS |= {"Ampere": 24_000, "Ada Lovelace": 24_000, "Hopper": 48_000, "Black
 doubles it. Ampere and Ada are generation 4, Hopper and Blackwell 5."""
 
 UNKNOWN_PCIE_MBPS = 12_000
-"""For architectures that are not in the table: the slowest."""
+"""Architectures missing from `PCIE_MBPS` are assumed to have the slowest slot."""
 
 EDGE_PERCENT = {
     distances.Distance.PIX: 100,
@@ -24,10 +24,12 @@ EDGE_PERCENT = {
     distances.Distance.NODE: 70,
     distances.Distance.SYS: 50,
 }
-"""Share of the slot that is left to two GPUs by their distance: assumptions, except that SYS meets the socket links
-in NCCL's topo.h (6-10 GB/s on machines with PCIe 3, 22 GB/s on Sapphire Rapids with PCIe 5) and PHB its overhead of a
-fifth for peer traffic through an Intel host bridge. Only the order matters to the choice of GPUs; the figures enter
-predicted bandwidths of machines without NVLink."""
+"""The percentage of the PCIe slot bandwidth available between two GPUs, by their distance.
+
+The figures are assumptions, with two exceptions. SYS matches the socket links in NCCL's topo.h (6-10 GB/s with PCIe 3,
+22 GB/s on Sapphire Rapids with PCIe 5), and PHB matches NCCL's 20% overhead for peer traffic through an Intel host
+bridge. GPU selection depends only on the order. The figures affect the predicted bandwidth of machines without NVLink.
+"""
 
 CLOSENESS = {
     distances.Distance.PIX: 10,
@@ -36,10 +38,10 @@ CLOSENESS = {
     distances.Distance.NODE: 6,
     distances.Distance.SYS: 0,
 }
-"""Points for alignment."""
+"""The alignment score of two devices by their PCIe distance. Closer devices score higher."""
 
 SAME_SOCKET = 4
-"""Points for two NUMA nodes that are nearest neighbours (by SLIT distance, or on one socket)."""
+"""The alignment score of devices on neighbouring NUMA nodes (by SLIT distance, or on one socket)."""
 
 FULL_CLOSENESS = CLOSENESS[distances.Distance.PIX]
 
@@ -87,17 +89,16 @@ class Wiring:
         return self.nic_grade[nic] if self.nic_grade else 0
 
     def turn(self, gpu: int, nic: int) -> int:
-        """Return the position of a NIC among the rails of a GPU; for any other NIC, one after all of those."""
+        """Return a NIC's position in the preference order of a GPU's rails. Any other NIC sorts last."""
         own = self.paired_nics[gpu] if self.paired_nics else ()
         return own.index(nic) if nic in own else len(self.nic_mbps)
 
 
 def wiring(machine: nodes.NodeTopology) -> Wiring:
-    """Return the wiring of a machine."""
     gpus, nics = machine.gpus, machine.nics
     nvlink = tuple(tuple(round(gbps * 1000) for gbps in row) for row in machine.link_gbps())
     slots = tuple(PCIE_MBPS.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS) for gpu in gpus)
-    if machine.links is nodes.Links.UNKNOWN:  # only distances tell such machines apart
+    if machine.links is nodes.Links.UNKNOWN:  # Only PCIe distances distinguish such machines.
         slots = (UNKNOWN_PCIE_MBPS,) * len(gpus)
     apart = [[distances.between(a, b) for b in gpus] for a in gpus]
     edges = tuple(
@@ -133,7 +134,7 @@ def _with_rails(wires: Wiring, machine: nodes.NodeTopology) -> Wiring:
 
 
 def _points(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> int:
-    """Return the alignment points of two devices."""
+    """Score how close two devices are on PCIe and NUMA. Closer devices score higher."""
     apart = distances.between(a, b)
     if apart is not distances.Distance.SYS or min(a.numa, b.numa) < 0:
         return CLOSENESS[apart]
@@ -141,7 +142,7 @@ def _points(machine: nodes.NodeTopology, a: distances.Position, b: distances.Pos
 
 
 def _nic_mbps(nics: tuple[devices.Nic, ...]) -> tuple[int, ...]:
-    """Return what each NIC carries for collectives: RDMA functions alone if there are any."""
+    """Return each NIC's MB/s for collectives. If any NIC supports RDMA, those that do not get 0."""
     rdma = any(nic.rdma for nic in nics)
     return tuple(nic.gbps * 125 if nic.rdma or not rdma else 0 for nic in nics)
 
