@@ -1,1 +1,1 @@
-"""The engine: pure functions over a Snapshot."""
+"""The placement engine: pure functions that choose nodes and devices for a gang on a `Snapshot`."""

@@ -1,6 +1,6 @@
-"""Gangs whose devices all agree on an attribute: the same rail everywhere, or the same version of the GPU driver.
+"""Places gangs whose devices must all have the same value of an attribute, such as the rail or the driver version.
 
-Such a gang is placed as if only the devices with one value were there, value by value. So every rule of the engine holds for it.
+The gang is placed once per value, with all other devices excluded, so every rule of the engine still applies.
 """
 
 import itertools
@@ -14,7 +14,7 @@ from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
 TRIES = 64
-"""Combinations of values that are tried."""
+"""The maximum number of combinations of attribute values to try."""
 
 Device = devices.Gpu | devices.Nic
 
@@ -36,12 +36,12 @@ def value(node: nodes.NodeTopology, device: Device, attribute: str) -> str:
 
 
 ANY = "*"
-"""Of NICs, which have no driver version or model of GPUs: they agree with all."""
+"""The value that matches every other. NICs have it for GPU-only attributes, such as the driver version."""
 
 
 @lru_cache(maxsize=16)
 def closed(fleet: topologies.Topology, attribute: str) -> tuple[tuple[str, tuple[str, ...]], ...]:
-    """Return each value of an attribute in a fleet, with the nodes and devices that do not have it."""
+    """Pair each value of a device attribute in the cluster with the nodes and devices to exclude for that value."""
     own = [
         {(gpu.name, value(node, gpu, attribute)) for gpu in node.gpus}
         | {(nic.device_name, value(node, nic, attribute)) for nic in node.nics}
@@ -55,14 +55,14 @@ def closed(fleet: topologies.Topology, attribute: str) -> tuple[tuple[str, tuple
 
 
 def _others(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
-    """Return how a node is named whose devices have other values, or those devices of it that do."""
+    """Return the exclusion entry for a node's devices whose value is not `text`, or for the whole node if none has it."""
     other = [name for name, its in own if its not in (text, ANY)]
     fits = any(its == text for _, its in own)
     return node_admission.gpus_of(node, other) if fits else node
 
 
 def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, gangs.Gang]]:
-    """Yield a gang bound to the devices of each value, with the value in words."""
+    """Yield, for each combination of attribute values, a description and the gang restricted to matching devices."""
     each = [closed(fleet, attribute) for attribute in gang.alike]
     for picks in itertools.islice(itertools.product(*each), TRIES):
         words = " and ".join(f"{name} {text}" for name, (text, _) in zip(gang.alike, picks, strict=True))
@@ -71,7 +71,7 @@ def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, ga
 
 
 def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]) -> gangs.Gang:
-    """Return a gang for which those devices are closed that do not agree with some that it has."""
+    """Return the gang restricted to devices whose `alike` attributes match the devices already in `grants`."""
     grant = next((grant for grant in grants if grant.mask or grant.nic_mask), None)
     if grant is None or not gang.alike:
         return gang
@@ -87,7 +87,7 @@ def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapsho
 def best(
     gang: gangs.Gang, answers: Iterable[tuple[str, placements.Placement | reasons.Rejection]]
 ) -> placements.Placement | reasons.Rejection:
-    """Return the placement with the highest bandwidth, or the refusal of the value that comes nearest."""
+    """Return the placement with the highest bandwidth or, if there is none, the rejection that came closest to fitting."""
     tried = list(answers)
     placed = [answer for _, answer in tried if isinstance(answer, placements.Placement)]
     if placed:

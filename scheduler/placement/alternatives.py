@@ -1,4 +1,4 @@
-"""Requests that name alternatives: the ways in which a gang may be asked for, the most preferred first."""
+"""Expands a gang whose requests have alternatives (DRA's `firstAvailable`) into variants, most preferred first."""
 
 import itertools
 from collections.abc import Iterator
@@ -7,17 +7,17 @@ from dataclasses import dataclass, replace
 from scheduler.model import gangs, requests
 
 TRIES = 32
-"""Ways that are tried, of those in which all pods of a role are alike and of the others."""
+"""The maximum number of variants to try, counted separately for uniform and for mixed roles."""
 
 
 @dataclass(frozen=True, slots=True)
 class Alternative:
-    """A gang without alternatives, and which of its requests each pod has in it.
+    """A variant of a gang in which one alternative has been chosen for every pod.
 
     Attributes
     ----------
     choices : tuple of int
-        By rank: 0 for the pod's request itself, 1 for the first alternative.
+        Each pod's choice, by rank: 0 for its primary request, 1 for the first alternative, and so on.
     """
 
     gang: gangs.Gang
@@ -30,12 +30,10 @@ def exist(gang: gangs.Gang) -> bool:
 
 
 def ways(gang: gangs.Gang) -> Iterator[Alternative]:
-    """Yield the ways to ask for a gang.
+    """Yield variants of the gang with one alternative request chosen for each pod, most preferred first.
 
-    Notes
-    -----
-    First those in which all pods of a role are alike; of several roles the last one gives way first. Then, for a gang of
-    one role whose pods need not be together, those in which the first ranks have the better request.
+    Variants in which all pods of a role have the same request come first, and the last role falls back first. For a
+    single role without group constraints, variants follow in which only the first ranks get the preferred request.
     """
     yield from itertools.islice(alike(gang), TRIES)
     if len(gang.roles) == 1:
@@ -43,7 +41,7 @@ def ways(gang: gangs.Gang) -> Iterator[Alternative]:
 
 
 def alike(gang: gangs.Gang) -> Iterator[Alternative]:
-    """Yield the ways in which all pods of a role have the same request."""
+    """Yield the variants of the gang in which all pods of a role use the same alternative request."""
     for picks in itertools.product(*(range(1 + len(role.request.alternatives)) for role in gang.roles)):
         roles = tuple(
             replace(role, request=choice(role.request, pick)) for role, pick in zip(gang.roles, picks, strict=True)
@@ -53,19 +51,19 @@ def alike(gang: gangs.Gang) -> Iterator[Alternative]:
 
 
 def choice(pod: requests.PodRequest, pick: int) -> requests.PodRequest:
-    """Return a request by its place among the alternatives, 0 for the request itself."""
+    """Return alternative number `pick` of a request. Number 0 is the primary request without its alternatives."""
     return replace(pod, alternatives=(), mixes=False) if not pick else pod.alternatives[pick - 1]
 
 
 def may_differ(role: gangs.Role) -> bool:
-    """Return whether the pods of a role may have different requests: nothing is asked of them as a whole."""
+    """Return whether a role's pods may use different alternatives, because no constraint applies to them as a group."""
     together = role.constraint.required or role.segment or role.spread or role.places
     capped = any(pod.caps for pod in (role.request, *role.request.alternatives))
     return not (together or capped)
 
 
 def _mixed(gang: gangs.Gang, role: gangs.Role) -> Iterator[Alternative]:
-    """Yield the ways in which some pods of a role have a worse request than others, fewest worse ones first."""
+    """Yield variants that split the role between two alternatives, with the fewest pods on the fallback first."""
     if gang.min_member or not may_differ(role):
         return
     for worse in range(1, role.count):

@@ -26,12 +26,15 @@ from scheduler.snapshot import fleet_caches, shapes, snapshots, subsets, topolog
 Ints = NDArray[np.int64]
 
 NO_LIMIT = np.iinfo(np.int64).max // 4
-"""Stands for a part that limits nothing; below the overflow of a sum of two."""
+"""Unlimited bandwidth. The value is small enough that adding two does not overflow."""
 
 DEFAULT_STEPS = (1000, 1000, 2000, 4000)
-"""Per mille, for levels without an entry, by their height above the nodes. Assumption: racks and what is directly above
-them are non-blocking, the next network halves, and everything above quarters; published large training fabrics range
-from 1:1 to 7:1 above the aggregation layer, so real fleets state their own."""
+"""The default oversubscription of a level in thousandths, by its height above the nodes.
+
+It assumes that racks and the level above are non-blocking, the next level is 2:1, and all higher ones are 4:1.
+Published training fabrics range from 1:1 to 7:1 above the aggregation layer, so real clusters should configure their
+own.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +55,7 @@ class Tiers:
                 raise ValueError(f"oversubscription of level {level} must be at least 1 per mille, got {factor}")
 
     def factors(self, fabric_tree: trees.CompiledTree) -> Ints:
-        """Return the per-mille factor of every level of a tree, coarsest first; the node level has 1000."""
+        """Return each level's oversubscription in thousandths, coarsest first. The node level has 1000."""
         named = dict(self.oversubscription)
         last = len(fabric_tree.levels) - 1
         steps = [DEFAULT_STEPS[min(last - i, len(DEFAULT_STEPS)) - 1] for i in range(last)] + [1000]
@@ -63,7 +66,7 @@ class Tiers:
 DEFAULT = Tiers()
 
 END = np.zeros(1, dtype=np.int64)
-"""Stands at the end of flat tables, so that looking up nothing finds something."""
+"""A sentinel appended to the flat tables, so that lookups succeed even if a table is otherwise empty."""
 
 HOST_NETWORK_MB_S = 3_125
 """Bandwidth to other nodes of machines that list no NICs, as in published traces: 25 Gb/s Ethernet. Assumption."""
@@ -71,7 +74,7 @@ HOST_NETWORK_MB_S = 3_125
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rates:
-    """Tables of one fleet over (shape, GPU mask), flat, each shape beginning at its offset.
+    """A topology's bandwidth tables by node shape and GPU mask, flattened with one offset per shape.
 
     Attributes
     ----------
@@ -100,7 +103,7 @@ class Rates:
 
 @lru_cache(maxsize=16)
 def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rates:
-    """Return the tables of a fleet; the first call for a shape costs some milliseconds."""
+    """Return the cached bandwidth tables of a topology. The first call for a node shape takes some milliseconds."""
     dense = np.array([shape.gpus <= subsets.DENSE_GPUS for shape in fleet.shapes], dtype=np.bool_)
     unions: list[Ints] = []
     rings: list[Ints] = []
@@ -172,7 +175,7 @@ def predict(
 
 
 def _between(fleet: topologies.Topology, table: Rates, tiers: Tiers, nodes: Ints, nic: Ints, starts: Ints) -> Ints:
-    """Return what the links between nodes carry for each gang; `nic` is -1 on nodes without GPUs of the gang."""
+    """Return each gang's inter-node bandwidth in MB/s. `nic` is -1 on nodes where the gang has no GPUs."""
     gang = np.zeros(len(nodes), dtype=np.int64)
     gang[starts[1:]] = 1
     np.cumsum(gang, out=gang)
@@ -225,7 +228,10 @@ def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]
 
 @lru_cache(maxsize=256)
 def _outward_table(tables: subsets.Subsets, gpus: int, network_mb_s: int, linked: bool) -> Ints:
-    """Return `outward` of every mask. A shape is another object whenever its first node changes; its tables stay."""
+    """Tabulate `outward` for every GPU mask.
+
+    The cache is keyed by `tables`, because a `NodeShape` is recreated whenever its first node changes.
+    """
     return np.array([_outward(tables, network_mb_s, linked, mask) for mask in range(1 << gpus)], dtype=np.int64)
 
 
@@ -235,8 +241,8 @@ def outward(shape: shapes.NodeShape, mask: int) -> int:
 
 
 def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:
-    """Return the stated bandwidth of a shape for each GPU, and whether it has a NIC of known speed."""
-    linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # other drivers publish no speed
+    """Return a node shape's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
+    linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # Other drivers publish no speed.
     return shape.machine.network_mb_s, linked
 
 
@@ -253,7 +259,7 @@ def unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
 
 
 def are_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
-    """Return whether the links between the GPUs of some grants are known, and some of them only assumed."""
+    """Return whether any GPU node of the grants has assumed (not discovered) links, and none has unknown links."""
     links = {fleet.nodes[grant.node].links for grant in grants if grant.mask}
     return Links.ASSUMED in links and Links.UNKNOWN not in links
 

@@ -1,4 +1,4 @@
-"""From a node and a number of pods to the very devices: GPU masks, ring order, NICs, partitions, shares."""
+"""Chooses the exact devices for pods whose node is decided: GPUs, ring order, NICs, MIG partitions and shares."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -25,25 +25,25 @@ def grants(
     rule: scoring_policies.DeviceRule,
     gpu: int = -1,
 ) -> list[snapshots.Grant]:
-    """Return what `count` equal pods get on one node, in rank order.
+    """Choose devices for `count` identical pods on one node, and return their grants in rank order.
 
     Parameters
     ----------
     rule : DeviceRule
-        ``"best-subset"`` by the shape's tables, ``"first-fit"`` the lowest free indices.
+        ``"best-subset"`` uses the shape's tables, and ``"first-fit"`` takes the lowest free indices.
     gpu : int
-        The GPU that a shared pod was promised; -1 leaves the choice to the rule.
+        The GPU that scoring chose for a pod with a share, or -1 to let the rule choose.
 
     Raises
     ------
     InvariantError
-        The pods do not fit: the caller counted wrongly.
+        The pods do not fit, which means that the caller miscounted.
 
     Notes
     -----
-    Best-subset, whole GPUs: `cut`. NICs: `NodeShape.nics` of those still free. Shares: the GPU with
-    the least room that still holds the share, then the lowest. Partitions: `partitions.choose`. Every pod sees what
-    the ones before it took. Pods with parts: `_matched`.
+    With best-subset, `cut` chooses whole GPUs, `NodeShape.nics` NICs, `partitions.choose` partitions, and `_matched`
+    the GPUs of multi-part requests. A share goes to the fullest GPU that fits it, with ties to the lowest index. Each
+    pod chooses from the devices that the earlier pods left.
     """
     if pod.groups is not None:
         return _agreeing(snapshot, pod, node, count, rule)
@@ -75,16 +75,17 @@ def grants_of_role(
     counts: Sequence[int],
     rule: scoring_policies.DeviceRule,
 ) -> tuple[snapshots.Grant, ...]:
-    """Return what the pods of a role get on several nodes, in rank order: `grants` node by node.
+    """Choose devices for a role's pods on several nodes, and return their grants in rank order.
 
     Parameters
     ----------
     nodes, counts : sequence of int
-        Different nodes in rank order, and the pods on each.
+        Distinct nodes in rank order, and the number of pods on each.
 
     Notes
     -----
-    Whole GPUs without NICs, the bulk of all gangs, are read as columns, and equal nodes copy their grants.
+    The result is that of calling `grants` for each node. The common case, whole GPUs without NICs, is vectorised, and
+    nodes in the same state get copies of the same grants.
     """
     if pod.kind is not requests.RequestKind.WHOLE or pod.nics or pod.groups is not None or pod.parts:
         each = zip(nodes, counts, strict=True)
@@ -117,7 +118,7 @@ def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring
     return _cut(shape.tables, gpus, count, free, rule)
 
 
-@lru_cache(maxsize=1 << 16)  # not by the shape, which is another object whenever its first node changes
+@lru_cache(maxsize=1 << 16)  # Not keyed by the shape, which is recreated whenever its first node changes.
 def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
     if free.bit_count() < gpus * count:
         raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
@@ -137,7 +138,7 @@ def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scorin
 
 
 def union(shape: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule) -> int:
-    """Return the mask that pods with `gpus` GPUs in all will get from the mask `free`, without cutting it up."""
+    """Return the combined mask that pods with `gpus` GPUs in total would get from `free`, without dividing it."""
     return shape.best(gpus, free) if rule == "best-subset" else _lowest(free, gpus, 1)[0]
 
 
@@ -165,7 +166,7 @@ def _share(
     rule: scoring_policies.DeviceRule,
     gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
-    """Choose a GPU for every share; only the first pod can have been promised one."""
+    """Choose a GPU for each of `count` pods that request a share. The preselected `gpu` applies only to the first."""
     free: list[int] = snapshot.gpu_free[node].tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
@@ -188,7 +189,10 @@ def _matched(
     rule: scoring_policies.DeviceRule,
     gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
-    """Choose the GPUs of pods with parts, all at once; where the parts allow it, those that pods without parts would get."""
+    """Choose GPUs for `count` pods whose requests have several parts with different selectors, by bipartite matching.
+
+    Where the selectors allow it, the pods get the same GPUs as a request without parts would.
+    """
     shape, free, eligible = _shape(snapshot, node), snapshot.gpu_free[node].tolist(), int(pod.eligible[node])
     liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
     whole = pod.kind is requests.RequestKind.WHOLE and rule != "first-fit"
@@ -208,7 +212,7 @@ def _matched(
 def _partitioned(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
-    """Choose the partitions of every pod."""
+    """Return grants with MIG partitions and NICs for `count` pods on a node."""
     fleet = snapshot.topology
     shape, layouts = _shape(snapshot, node), pod.layouts[int(fleet.shape[node])]
     usable = partitions.usable(snapshot, node, int(pod.eligible[node]))
@@ -228,7 +232,7 @@ def _partitioned(
 def _one_by_one(
     shape: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
 ) -> tuple[tuple[int, int], ...]:
-    """Return the single partitions in places that were chosen for several profiles together."""
+    """Split slice masks that cover several MIG profiles together into one ``(GPU, slice mask)`` per partition."""
     gpus = shape.machine.gpus
     return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.layouts(profiles)[slices])
 
@@ -268,7 +272,7 @@ def _agreeing(
 def _apart(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
 ) -> Iterator[snapshots.Grant]:
-    """Take the GPUs and NICs of one pod, each of another group, and yield what was taken."""
+    """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants."""
     assert pod.groups is not None
     shape = int(work.topology.shape[node])
     bare = replace(pod.request, accelerators=(), resources=())
@@ -286,7 +290,10 @@ def _apart(
 
 
 def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """Return the groups of a pod's GPUs and of its NICs that leave room for the most further pods, the fullest first."""
+    """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
+
+    Groups with more free devices are tried first.
+    """
     gpus, nics = device_capacity.devices_by_group(work, pod, np.array([node]))
     [pods] = device_capacity.pods_apart(gpus, nics, pod.gpus, pod.nics)
     every = np.arange(gpus.shape[1])
@@ -305,11 +312,11 @@ def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> t
 def _sets(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule, pods: int
 ) -> Iterator[snapshots.Grant]:
-    """Take the devices of one pod set by set, and yield what was taken.
+    """Allocate one pod's devices in `work`, one constrained set at a time, and yield the partial grants.
 
-    A set comes from the group with the best NICs, then with the least room that still has one. Devices that differ come
-    from those with most room.
-    The GPUs are the first of a choice for so many `pods`: those of a pod with parts could else leave the next one none.
+    A matching set comes from the attribute group with the best NICs, then the least free capacity that suffices.
+    Distinct devices come from the groups with the most free capacity. GPUs are chosen as if for `pods` pods, because a
+    multi-part request could otherwise take GPUs that the next pod needs.
     """
     assert pod.groups is not None
     wanted, shape = pod.groups.rule, _shape(work, node)
@@ -347,7 +354,6 @@ def _sets(
 
 
 def _mask_of(masks: Iterable[int]) -> int:
-    """Return all bits of some masks."""
     return reduce(or_, masks, 0)
 
 
@@ -359,7 +365,7 @@ def _take_partitions(
     layouts: demands.Layouts,
     rule: scoring_policies.DeviceRule,
 ) -> tuple[tuple[int, int], ...]:
-    """Choose places for one pod's partitions and enter them in `used`."""
+    """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used`."""
     taken: list[tuple[int, int]] = []
     for _ in range(count):
         if rule == "first-fit":
@@ -383,7 +389,7 @@ def _mask(instances: Sequence[tuple[int, int]]) -> int:
 
 
 def _nics(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, masks: Sequence[int]) -> list[int]:
-    """Deal out the NICs of every pod: the nearest to its GPUs among those that are left."""
+    """Return a NIC mask for each pod's GPU mask, giving each pod in turn the nearest NICs that are still free."""
     if not pod.nics:
         return [0] * len(masks)
     shape, free = _shape(snapshot, node), _free_nics(snapshot, pod, node)

@@ -1,4 +1,4 @@
-"""Where a gang goes: exact devices for every pod, or the constraint that blocks it."""
+"""The engine's entry point: finds nodes and devices for every pod of a gang, or the constraint that blocks it."""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -13,16 +13,16 @@ from scheduler.placement.packing import assigned_domains, bound_gangs, gang_pric
 from scheduler.snapshot import bulk, demands, snapshots, topologies
 
 TRIES = 32
-"""Domains in which a gang of several roles is tried; with one role the first is certain to hold it."""
+"""The maximum number of domains to try for a multi-role gang. A single role always fits in the first candidate."""
 
 NODE = "node"
-"""The finest level of every fleet: the only one at which a cap says nothing about a single pod."""
+"""The finest topology level. It is the only level at which a pod limit cannot constrain a single pod."""
 
 ROOT = searches.ROOT
 
 
 def prepare(score: scorings.Scoring) -> None:
-    """Compute what depends on the fleet alone, which else the first gang would wait for: 20 ms for 500 nodes."""
+    """Warm the per-topology caches, so that the first gang does not wait for them (20 ms for 500 nodes)."""
     gang_prices.worth(score.topology)
     bandwidths.rates(score.topology, score.policy.spec.gangs.devices)
     domain_capacity.family(score.topology.tree)
@@ -35,36 +35,35 @@ def place(
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     within: int = ROOT,
 ) -> placements.Placement | reasons.Rejection:
-    """Find devices for all pods of a gang, or say why there are none.
+    """Find nodes and devices for all pods of a gang, or return why it does not fit.
 
     Parameters
     ----------
     score : Scoring
-        The policy, compiled for the fleet of `snapshot`.
+        The policy, compiled for the topology of `snapshot`.
     tiers : Tiers
-        Oversubscription of the network, for predicted bandwidth.
+        The network's oversubscription, for predicting bandwidth.
     within : int
-        Vertex of the domain to which the search is confined, and of which a rejection speaks.
+        The vertex of the domain to search. A rejection describes this domain.
 
     Returns
     -------
     Placement
-        The grants can be taken in rank order. Nothing has been taken: `snapshot` is unchanged to the byte.
+        Its grants can be allocated in rank order. `snapshot` is not modified.
     Rejection
-        For gangs of one role it is proof that no placement exists. For several roles that were not refused from counts
-        it says `SEARCH_LIMIT`.
+        For a single role it proves that no placement exists. For several roles the reason is `SEARCH_LIMIT`, unless
+        capacity counts alone rule the gang out.
 
     Notes
     -----
-    A lone pod without constraints goes where the pod rule says. One role: capacities of all domains, then the domain
-    rule. Several roles: domains that hold each role and their sum, tightest first; in each, the roles one after the
-    other, hardest first, on a copy of the snapshot. Roles that share a domain of their own are placed in the same way inside
-    that of the gang.
+    The policy's pod rule places a standalone pod without constraints. For a single role, the engine computes the
+    capacity of every domain and applies the domain rule. For several roles, it tries the domains that fit each role and
+    their total, tightest first, and places the roles one by one, hardest first, on a copy of the snapshot. A group of
+    roles that must share a domain is placed in the same way inside the gang's domain.
 
-    Requests with alternatives are tried in the order of `alternatives.ways`, then of `mixed_requests.ways`.
+    Alternative requests are tried in the order of `alternatives.ways`, then of `mixed_requests.ways`.
 
-    With a minimum below its size, a gang that does not fit whole gets as many pods as fit, dropped from the end of the
-    rank order.
+    An elastic gang that does not fit entirely gets as many pods as fit, without its highest ranks.
     """
     nameless = _no_such_level(snapshot.topology, gang)
     if nameless is not None:
@@ -80,11 +79,10 @@ def place(
 
 
 def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
-    """Return the permanent refusal of a gang that even the empty fleet provably can't hold, None for every other.
+    """Return a permanent rejection if the gang provably does not fit even the empty cluster, otherwise None.
 
-    Notes
-    -----
-    What `place` says of such a gang on any snapshot. It is kept by gang and fleet: microseconds when asked again.
+    `place` gives the same rejection on any snapshot. It is cached by gang and topology, so a repeated call takes
+    microseconds.
     """
     unknown = _no_such_level(score.topology, gang)
     if gang.alike and not unknown:
@@ -99,7 +97,7 @@ def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None
 
 
 def _mixes_when_empty(gang: gangs.Gang, score: scorings.Scoring) -> bool:
-    """Return whether the empty fleet has room for a gang whose pods get different alternatives."""
+    """Return whether the gang fits the empty cluster if its pods may use different alternative requests."""
     search = searches.Search(node_capacity.empty_fleet(score.topology), score)
     return any(mixed_requests.ways(search, refusals.lasting(gang)))
 
@@ -109,21 +107,21 @@ def _ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Al
 
 
 def _confined(fleet: topologies.Topology, gang: gangs.Gang, within: int) -> int:
-    """Return the vertex of the domain to search: the smaller of `within` and the gang's own; -1 if they are apart."""
+    """Return the vertex of the smaller of the domains `within` and `gang.within`, or -1 if they are disjoint."""
     if not gang.within:
         return within
     return assigned_domains.inside(fleet.tree, assigned_domains.vertices(fleet.tree).get(gang.within, -1), within)
 
 
 def _no_such_level(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
-    """Return the refusal of a gang that names a level which the fleet does not have."""
+    """Return a rejection if the gang refers to a topology level that the cluster lacks, otherwise None."""
     known = fleet.tree.levels
     unknown = next((name for name in levels(gang) if name not in known), None)
     return None if unknown is None else refusals.no_such_level(gang, unknown, _fields(gang, unknown), known)
 
 
 def _fields(gang: gangs.Gang, level: str) -> list[str]:
-    """Return the fields in which a gang names a level."""
+    """Return readable names of the gang's constraints that refer to `level`, such as "required level"."""
     constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
     named = {
         "required level": [constraint.required for constraint in constraints],
@@ -137,14 +135,14 @@ def _fields(gang: gangs.Gang, level: str) -> list[str]:
 
 
 def lone(gang: gangs.Gang) -> bool:
-    """Return whether a gang is one pod that may go to any node: then the pod rule places it."""
+    """Return whether the gang is a single pod without topology constraints, which the pod scoring rule places."""
     role = gang.roles[0]
     bound = gang.constraint.required or role.constraint.required or role.segment or role.spread or role.places
     return gang.size == 1 and not bound and all(level == NODE for level, _ in role.request.caps)
 
 
 def levels(gang: gangs.Gang) -> list[str]:
-    """Return the levels that a gang names."""
+    """Return all topology levels that the gang's constraints refer to."""
     constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
     names = [name for constraint in constraints for name in (constraint.required, constraint.preferred)]
     names += [part.level for role in gang.roles for part in (*role.segments, role.spread) if part]
@@ -154,12 +152,15 @@ def levels(gang: gangs.Gang) -> list[str]:
 
 
 def _capped(role: gangs.Role) -> list[str]:
-    """Return the levels at which a role's request, or an alternative of it, caps its pods."""
+    """Return the levels at which a role's request, or any alternative, limits the number of pods per domain."""
     return [level for pod in (role.request, *role.request.alternatives) for level, _ in pod.caps]
 
 
 def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-    """Place a gang in the first way that fits; the refusal is that of the first way which is not hopeless."""
+    """Place the first combination of alternative requests that fits.
+
+    If none fits, return the first rejection that is not permanent, or else the first rejection.
+    """
     refused: reasons.Rejection | None = None
     for way in _ways(search, gang):
         answer = _place(search, way.gang)
@@ -175,7 +176,7 @@ def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placem
 
 
 def _place(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-    """Place a gang by the rule for its kind: places that were given, a lone pod, or any other gang."""
+    """Dispatch to the algorithm for preassigned domains, for a standalone pod, or for a general gang."""
     if any(role.places for role in gang.roles):
         return bound_gangs.place_beside(search, gang, _place_gang)
     return _place_pod(search, gang) if lone(gang) else _place_gang(search, gang)
@@ -198,13 +199,13 @@ def _place_pod(search: searches.Search, gang: gangs.Gang) -> placements.Placemen
         and not bandwidths.unknown_links(fleet)[choice.node]
     ):
         mb_s = fleet.shapes[int(fleet.shape[choice.node])].bandwidth(grants[0].mask)
-    cost = (("cost", choice.cost),)  # `explain` takes it apart
+    cost = (("cost", choice.cost),)  # `explanations.explain` breaks the cost down into terms.
     node, assumed = fleet.nodes[choice.node].name, bandwidths.are_assumed(fleet, grants)
     return placements.Placement(gang, grants, node, fleet.tree.levels[-1], mb_s, cost, links_assumed=assumed)
 
 
 def _place_gang(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-    """Place a gang whole, or else as much of it as its minimum allows."""
+    """Place all pods of a gang or, failing that, as many as fit but at least its minimum."""
     chosen = _choose(search, gang, [role.count for role in gang.roles])
     if chosen is None and gang.minimum < gang.size:
         chosen = _most(search, gang)
@@ -221,11 +222,10 @@ def fits(
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     within: int = ROOT,
 ) -> bool:
-    """Return whether at least the minimum of a gang has a placement in a domain, without choosing devices for one role.
+    """Return whether at least the gang's minimum number of pods fits in the domain `within`.
 
-    Notes
-    -----
-    For gangs of one role that is a matter of counts, and true on every snapshot with more room.
+    For a single role this only compares counts and chooses no devices, and the gang also fits any snapshot with more
+    free capacity.
     """
     within = _confined(snapshot.topology, gang, within)
     if within < 0:
@@ -251,7 +251,10 @@ def _fits(search: searches.Search, gang: gangs.Gang) -> bool:
 
 
 def _most(search: searches.Search, gang: gangs.Gang) -> list[role_choice.Chosen] | None:
-    """Find the largest part of a gang that fits, by bisection: what fits for more pods fits for fewer."""
+    """Choose nodes for the largest reduced size of an elastic gang that fits, or return None if none does.
+
+    Bisection works because every size below one that fits also fits.
+    """
     trials = [counts for counts in refusals.parts(gang) if gang.minimum <= sum(counts) < gang.size]
     best = None
     while trials:
@@ -278,7 +281,7 @@ def _choose(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) ->
 
 
 def _choose_roles(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> list[role_choice.Chosen] | None:
-    """Choose nodes for several roles."""
+    """Choose nodes and devices for `counts` pods of each role of a multi-role gang, or return None."""
     limits = [domain_capacity.bounds(search.tree, gangs.TopologyConstraint(), role) for role in gang.roles]
     wanted = [search.score.demand(role.request) for role in gang.roles]
     shared = {role.name: domain_capacity.shared(search.tree, group) for group in gang.groups for role in group}
@@ -298,12 +301,12 @@ def _choose_roles(search: searches.Search, gang: gangs.Gang, counts: Sequence[in
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Part:
-    """Pods of one role, to be placed beside those of others.
+    """The pods of one role of a multi-role gang.
 
     Attributes
     ----------
     shared : TopologyConstraint or None
-        What holds for the group of roles of which it is one.
+        The constraint of the role's group, if the role must share a domain with other roles.
     """
 
     row: int
@@ -314,14 +317,14 @@ class _Part:
 
     @property
     def unit(self) -> gangs.TopologyConstraint | int:
-        """Return what it has in common with those parts only that it shares a domain with."""
+        """Return a grouping key that is equal exactly for the roles that must share a domain."""
         return self.shared or self.row
 
 
 def _choose_parts(
     search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[_Part]
 ) -> dict[int, role_choice.Chosen] | None:
-    """Choose nodes for parts in one domain: domain by domain, in the orders of `_orders`."""
+    """Place all `parts` in one domain, trying each candidate domain with each role order. Return None on failure."""
     for domain in _common_domains(search, limit, parts)[:TRIES]:
         for order in _orders(search.inside(domain), parts):
             chosen = _fill_roles(search.on(search.snapshot.copy()).inside(domain), order)
@@ -331,10 +334,10 @@ def _choose_parts(
 
 
 def _orders(search: searches.Search, parts: Sequence[_Part]) -> Iterator[Sequence[_Part]]:
-    """Yield the orders in which roles are placed: hardest first, the opposite, then the one with the fewest nodes first.
+    """Yield the role orders to try: largest request first, the reverse, then fewest feasible nodes first.
 
-    The last one matters where nodes are closed to some roles: the others would take the few nodes that are left to them.
-    Roles of a group follow each other.
+    The last order matters if some roles are limited to a few nodes, which the others would otherwise take. The roles of
+    a group stay adjacent.
     """
     hardest = _joined(sorted(parts, key=lambda part: (-part.pod.gpus, -part.pod.cpu_milli, part.row)))
     yield hardest
@@ -346,13 +349,13 @@ def _orders(search: searches.Search, parts: Sequence[_Part]) -> Iterator[Sequenc
 
 
 def _joined(parts: Sequence[_Part]) -> list[_Part]:
-    """Return parts with those of each group behind its first one."""
+    """Reorder the roles so that all members of a group directly follow its first member."""
     turns = {unit: turn for turn, unit in enumerate(dict.fromkeys(part.unit for part in parts))}
     return sorted(parts, key=lambda part: turns[part.unit])
 
 
 def _fill_roles(search: searches.Search, order: Sequence[_Part]) -> dict[int, role_choice.Chosen] | None:
-    """Place roles in a domain one after the other, each on what the ones before it leave; changes the snapshot."""
+    """Place the roles in the given order, allocating in `search.snapshot` along the way. Return None if one fails."""
     chosen: dict[int, role_choice.Chosen] = {}
     for _, parts in itertools.groupby(order, lambda part: part.unit):
         new = _fill_unit(search, list(parts))
@@ -376,14 +379,14 @@ def _fill_unit(search: searches.Search, parts: Sequence[_Part]) -> dict[int, rol
 
 
 def _shared_limit(search: searches.Search, group: Sequence[_Part]) -> domain_capacity.Bounds:
-    """Return what holds for the domain of a group inside that of a search."""
+    """Return the topology bounds of a group of roles that must share a domain inside the searched domain."""
     here = gangs.TopologyConstraint(search.tree.levels[search.tree.level[search.within]])
     role = gangs.Role("", 1, requests.PodRequest(), here)
     return domain_capacity.bounds(search.tree, group[0].shared or here, role)
 
 
 def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[_Part]) -> bool:
-    """Return whether no node has the GPUs for two pods of some roles."""
+    """Return whether every pod needs its own node, because no node has enough GPUs for any two of them."""
     whole = (
         part.pod.gpus * (part.pod.kind is requests.RequestKind.WHOLE)
         for part in parts
@@ -393,7 +396,7 @@ def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[_Part]) -> bool:
 
 
 def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[_Part]) -> list[int]:
-    """Return the domains that hold every role alone and whose sums hold them all, in the order of trying."""
+    """Return the domains that fit each role separately and the roles' total resources, in the order to try them."""
     snapshot, fabric_tree, rule = search.snapshot, search.tree, search.score.policy.spec.gangs.domains
     nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
     able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
@@ -401,7 +404,7 @@ def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, part
     held = [role_choice.capacity(snapshot, part.pod, part.limit) for part in parts]
     for part, capacity in zip(parts, held, strict=True):
         able &= capacity.whole >= part.count
-    if _need_own_nodes(snapshot.topology, parts):  # else domains with scattered GPUs would use up the tries
+    if _need_own_nodes(snapshot.topology, parts):  # Otherwise domains with scattered GPUs would exhaust `TRIES`.
         usable = np.any([capacity.pods for capacity in held], axis=0).astype(np.int64)
         able &= fabric_tree.sums(usable) >= sum(part.count for part in parts)
     for _, _, free, need in refusals.sums(snapshot, [part.pod for part in parts], [part.count for part in parts]):

@@ -1,4 +1,4 @@
-"""The expected workload as a ``ScoringPolicy`` states it, which is the only way for a live scheduler to have one."""
+"""Reads a ScoringPolicy's `expectedPods`, which is the live scheduler's only source of an expected workload."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -12,7 +12,7 @@ from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies
 
 MAX_KINDS = 64
-"""Of one policy. Prices are derived from them in the control loop, which takes up to a second for so many shares."""
+"""The maximum number of pod kinds in a policy. Pricing this many shares takes the control loop up to a second."""
 
 Integer = Annotated[int, pydantic.Field(strict=True)]
 
@@ -51,20 +51,20 @@ class ExpectedPod(pydantic.BaseModel):
         return self
 
     def request(self, present: Iterable[str]) -> requests.PodRequest:
-        """Return what the pod asks for; among the GPU models present, those of a device plugin have a prefix."""
+        """Convert to a `PodRequest`, adding the prefixed device-plugin names in `present` of the same GPU models."""
         same = (name for name in present if name.rpartition(":")[2] in self.gpu_models)
         models = tuple(sorted({*self.gpu_models, *same}))
         return requests.PodRequest(self.cpu_milli, 0, self.gpus, self.gpu_milli, self.mig, gpu_models=models)
 
 
 def target(pods: Iterable[ExpectedPod], fleet: topologies.Topology) -> targets.TargetWorkload:
-    """Return the workload that scoring reads."""
+    """Convert a policy's expected pods into the `TargetWorkload` that scoring uses."""
     present = {gpu.model.name for shape in fleet.shapes for gpu in shape.machine.gpus}
     return targets.from_requests((each.request(present), each.count) for each in pods)
 
 
 def most_frequent(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
-    """Return the most frequent kinds of some counted pods, leaving out those that a policy can't state."""
+    """Return the `MAX_KINDS` most frequent of the counted requests, skipping any that `ExpectedPod` cannot express."""
     counts: Counter[ExpectedPod] = Counter()
     for pod, count in pods:
         fields = {name: getattr(pod, name) for name in ExpectedPod.model_fields if name != "count"}

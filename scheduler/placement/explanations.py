@@ -1,4 +1,4 @@
-"""The story of one decision: what was chosen and at what price, what came next, and why nothing tighter or else."""
+"""Explains a placement decision: the chosen domain and its cost, the runners-up, and why other domains were skipped."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -12,28 +12,28 @@ from scheduler.placement.packing import role_choice
 from scheduler.snapshot import demands, snapshots
 
 MOST = 5
-"""Domains named for each level."""
+"""The maximum number of skipped domains listed per level."""
 
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """One decision with all that was compared.
+    """A placement decision together with the candidates that were compared or skipped.
 
     Attributes
     ----------
     decision : Placement or Rejection
-        What `engine.place` answers on the same snapshot.
+        The result of `engine.place` on the same snapshot.
     policy : str
-        Name of the scoring policy.
+        The name of the scoring policy.
     compared : tuple of Candidate
-        The chosen domain first, then the runners-up, with their score terms.
+        The chosen domain, then the runners-up, with their score terms.
     passed_over : tuple of Candidate
-        Domains that were not compared, finest level first, each with the reason.
+        The domains that were not compared, finest level first, each with the reason.
 
     Notes
     -----
-    The terms of a lone pod add up to its cost in the unit of the pod rule (nano-GPU for the opportunity cost). Those of a
-    gang are milli-GPU before they are weighed.
+    A standalone pod's terms add up to its cost in the unit of the pod rule (nano-GPUs for the opportunity cost). A
+    gang's terms are unweighted milli-GPUs.
     """
 
     gang: str
@@ -50,16 +50,16 @@ def explain(
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     most: int = MOST,
 ) -> Explanation:
-    """Decide again, and say why.
+    """Run the placement of a gang again, and return the decision with the compared and the skipped domains.
 
     Parameters
     ----------
     most : int
-        Domains named for each level; those that come nearest go first.
+        The maximum number of skipped domains listed per level, those closest to fitting first.
 
     Notes
     -----
-    Deciding is deterministic, so the story of a past decision is this function on the snapshot of that time.
+    Placement is deterministic, so calling this on a past snapshot explains the decision of that time.
     """
     score = score.for_gang(gang)
     decision = engine.place(snapshot, gang, score, tiers)
@@ -72,7 +72,7 @@ def explain(
 
 
 def _nodes(snapshot: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring) -> Iterator[placements.Candidate]:
-    """Yield the best nodes for a lone pod, with the terms that make up their costs."""
+    """Yield the best nodes for a standalone pod, with the terms that make up their costs."""
     fleet = snapshot.topology
     wanted = score.demand(gang.roles[0].request)
     for node in score.ranking(snapshot, wanted, 0, len(fleet.nodes), 1 + role_choice.RUNNERS_UP):
@@ -88,7 +88,7 @@ def _passed_over(
     compared: Sequence[placements.Candidate],
     most: int,
 ) -> Iterator[placements.Candidate]:
-    """Yield the domains that were not compared, level by level, the nearest first."""
+    """Yield up to `most` skipped domains per level, each with its reason, those closest to fitting first."""
     tree = snapshot.topology.tree
     wanted = [score.demand(role.request) for role in gang.roles]
     limits = [domain_capacity.bounds(tree, gang.constraint, role) for role in gang.roles]
@@ -114,7 +114,7 @@ def _lacks(
     held: Sequence[domain_capacity.Capacity],
     vertex: int,
 ) -> str:
-    """Say what a domain lacks for a role; "" where it has room for each by itself."""
+    """Describe the first role that does not fit in a domain, or return "" if each role fits on its own."""
     for role, pod, capacity in zip(gang.roles, wanted, held, strict=True):
         room = int(capacity.whole[vertex])
         if room < role.count:
@@ -125,7 +125,10 @@ def _lacks(
 
 
 def _others_first(gang: gangs.Gang, placed: bool) -> str:
-    """Say why a domain was not chosen that has room for each role; whether they fit there together was not tried."""
+    """Return the explanation for a domain that fits each role on its own but was not chosen.
+
+    Whether the roles fit there together has not been checked.
+    """
     holds = "holds each role by itself" if len(gang.roles) > 1 else "holds every role"
     if not placed:
         return f"{holds}, but no placement for the whole gang was found in it"
@@ -135,16 +138,14 @@ def _others_first(gang: gangs.Gang, placed: bool) -> str:
 def _allowances(
     snapshot: snapshots.Snapshot, pod: demands.Demand, capacity: domain_capacity.Capacity, vertex: int
 ) -> str:
-    """Say for how many pods a domain has room by each resource, and what the topology constraints leave of that."""
+    """Describe how many pods each resource allows in a domain, and how far topology constraints reduce that."""
     tree = snapshot.topology.tree
     part = slice(int(tree.first_node[vertex]), int(tree.last_node[vertex]))
     words: list[str] = []
     for limit in node_capacity.limits(snapshot, pod):
         pods = int(limit.pods[part].sum(dtype=np.int64))
         if limit.reason is not reasons.Reason.PODS or not words:
-            resource = (
-                "memory" if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)
-            )  # without a unit
+            resource = "memory" if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)
             words.append(f"{pods} by {resource}" if words else f"capacity for {pods} by {resource}")
     together = int(node_capacity.pods_that_fit(snapshot, pod, part.start, part.stop).sum())
     if int(capacity.whole[vertex]) < together:

@@ -1,4 +1,4 @@
-"""The engine's answer: which pod gets which devices of which node, and why there."""
+"""The engine's result: each pod's node and devices, and the scores behind the choice."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -11,7 +11,7 @@ Terms = tuple[tuple[str, int], ...]
 
 
 def called(level: str, domain: str) -> str:
-    """Return what a sentence calls a domain. The root has its level's name."""
+    """Return a domain's name for messages, such as "rack r1", or "the cluster" for the root."""
     return "the cluster" if level == domain == "cluster" else f"{level} {domain}"
 
 
@@ -27,30 +27,30 @@ class Candidate:
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """A whole gang on exact devices.
+    """The nodes and devices chosen for a gang.
 
     Attributes
     ----------
     grants : tuple of Grant
-        By rank. Shorter than the gang only where `min_member` allows it: the last ranks are left out.
+        One per pod, by rank. The highest ranks may be missing if `min_member` allows it.
     domain, level : str
-        The tightest domain that holds all members, and its level.
+        The smallest domain that contains all pods, and its level.
     bandwidth_mb_s : int
-        Predicted bus bandwidth of a collective over all GPUs of the gang, MB/s; 0 for fewer than two GPUs, and where
-        the links of a node are unknown.
+        The predicted bus bandwidth of a collective over all the gang's GPUs. It is 0 for fewer than two GPUs, or if a
+        node's links are unknown.
     terms : Terms
-        Score of the choice.
+        The score of the choice.
     runners_up : tuple of Candidate
-        The next best domains (or nodes), best first.
+        The next best domains or nodes, best first.
     choices : tuple of int
-        By rank which request each pod got: 0 its own, 1 the first of its alternatives, and so on; () if all got their
-        own.
+        The request that each pod got, by rank: 0 for the primary one, 1 for the first alternative, and so on. Empty if
+        all are 0.
     wish : str
-        Why it is where it is although another place had the better score, in words; "" for the place with the best score.
+        Describes the preference that overrode a better-scoring placement. Empty if the best score won.
     links_assumed : bool
-        The bandwidth rests on the links of a machine model, which nobody has read on these nodes.
+        Whether the bandwidth is based on a machine model's links instead of links discovered on the nodes.
     policy : str
-        Name of the scoring policy by which the machine has chosen it; "" for devices that a gang was found with.
+        The name of the scoring policy used. Empty for a gang that was adopted with its devices.
     """
 
     gang: gangs.Gang
@@ -72,17 +72,17 @@ class Placement:
 
     @property
     def rivals(self) -> tuple[Candidate, ...]:
-        """Return the `runners_up` if they could hold the gang: of several roles they were compared for one alone."""
+        """Return `runners_up` for a single-role gang. Otherwise return (), since they were compared for only one role."""
         return self.runners_up if len(self.gang.roles) == 1 else ()
 
     @property
     def compared(self) -> tuple[Candidate, ...]:
-        """Return the chosen domain, and then its `rivals`."""
+        """Return the chosen domain followed by the runners-up that could also hold the gang."""
         return Candidate(self.domain, self.level, self.terms), *self.rivals
 
     @property
     def where(self) -> str:
-        """Return what a sentence calls the tightest domain."""
+        """Return the name for messages of the smallest domain that contains all pods, such as "rack r1"."""
         return called(self.level, self.domain)
 
     @property

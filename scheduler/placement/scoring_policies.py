@@ -1,4 +1,4 @@
-"""How placements are scored, as one frozen value: a versioned ``ScoringPolicy`` document, strictly validated."""
+"""The ScoringPolicy document, an immutable and strictly validated description of how placements are scored."""
 
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal, NamedTuple
@@ -19,13 +19,13 @@ PodRule = Literal[
     "most-allocated",
     "first-fit",
 ]
-"""Which node a lone pod gets. Sources: FGD (ATC'23) and its baselines; kube-scheduler's NodeResourcesFit; DRA first fit."""
+"""The rules that choose a standalone pod's node. They come from FGD (ATC'23), NodeResourcesFit and DRA's first fit."""
 
 DomainRule = Literal["opportunity-cost", "tas-best-fit", "tas-least-free", "first-fit"]
-"""Which domain a gang gets. Sources: Kueue topology-aware scheduling's two orders; DRA first fit."""
+"""The rules that choose a gang's domain, including Kueue's two topology-aware orders and DRA's first fit."""
 
 DeviceRule = Literal["best-subset", "first-fit"]
-"""Which GPUs of the node: by predicted ring bandwidth and what is left over, or the lowest free indices."""
+"""The rules that choose a node's GPUs: by ring bandwidth and the GPUs left over, or by lowest free index."""
 
 Weight = Annotated[int, pydantic.Field(strict=True, ge=0, le=1_000_000)]
 
@@ -44,16 +44,18 @@ POD_WEIGHTS: dict[PodRule, dict[str, int]] = {
         "scarcity": 500,
     }
 }
-"""Weights that a rule reads, per mille, and their defaults; ``docs/adr/0003`` says how these were found."""
+"""The default weights of each pod rule, in thousandths. ADR 3 describes how they were found."""
 
 
 GANG_WEIGHTS: dict[DomainRule, dict[str, int]] = {
     "opportunity-cost": {"bandwidth": 400, "nodes": 100, "domains": 50, "span": 50, "pressure": 0, "mixed": 0}
 }
-"""Weights of the terms of ``gang_price``, per mille. Communication is 30-50 % of a training step (Arnold, arXiv
-2509.15940), so a gang at half its bandwidth wastes about a fifth of its GPUs; the rest is judgement.
+"""The default weights of the terms in `gang_prices` and `model_prices`, in thousandths.
 
-Those of the choice of GPU models are 0 here, since decision logs of earlier releases name none; the policy ``muster`` has them.
+Communication takes 30-50% of a training step (Arnold, arXiv 2509.15940), so a gang at half its bandwidth wastes about a
+fifth of its GPUs. The other weights are estimates.
+
+The GPU-model weights default to 0 because decision logs of earlier releases omit them. The policy ``muster`` sets them.
 """
 
 
@@ -164,7 +166,7 @@ GANG_TERMS = {
 
 
 def _weights(terms: dict[str, Term], defaults: dict[str, int]) -> Any:
-    """Return the field of a rule's weights, with a schema that describes each."""
+    """Return the pydantic field for a rule's weights, with a JSON schema that describes each weight."""
     each = pydantic.TypeAdapter(Weight).json_schema()
     named = {
         name: each | {"description": f"{term.description} Default: {defaults[name]}."} for name, term in terms.items()
@@ -178,7 +180,7 @@ class _Frozen(pydantic.BaseModel):
 
 
 def _check_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> None:
-    """Refuse weights that a rule does not read."""
+    """Raise `ValueError` if `given` has a weight that the rule does not use."""
     unknown = sorted(set(given) - set(known))
     if unknown:
         reads = f"it reads {', '.join(sorted(known))}" if known else "it reads none"
@@ -241,7 +243,7 @@ Expected = Annotated[
 
 
 class Spec(_Frozen):
-    """Scoring of lone pods and of gangs."""
+    """Scoring of standalone pods and of gangs."""
 
     pods: PodScoring = PodScoring()
     gangs: GangScoring = GangScoring()
@@ -249,7 +251,7 @@ class Spec(_Frozen):
 
     @pydantic.model_serializer(mode="wrap")
     def _as_before(self, dump: pydantic.SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Leave out an empty list: earlier releases refuse the field, and digests of policies would change."""
+        """Omit an empty `expectedPods`, because earlier releases reject the field and policy digests would change."""
         return {name: part for name, part in dump(self).items() if self.expected or not name.startswith("expected")}
 
 
@@ -264,14 +266,14 @@ class ScoringPolicy(_Frozen):
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """Who gets which policy. The policies are `plain`, so that the decision log can hold them.
+    """The scoring policies of the cluster and its tenants, as plain dictionaries that the decision log can store.
 
     Attributes
     ----------
     cluster : dict or None
-        For gangs that have no other; None for the policy with which the fleet was compiled.
+        The default policy. None selects the policy that the scoring was first compiled with.
     named : dict of name to dict
-        Those that workloads and tenants can have.
+        The policies that workloads and tenants can select.
     tenants : dict of tenant to name
     """
 
@@ -281,12 +283,12 @@ class Assignment:
 
 
 def plain(chosen: ScoringPolicy) -> dict[str, Any]:
-    """Return a policy as the values of its document."""
+    """Return the policy as a JSON-compatible dictionary."""
     return chosen.model_dump(mode="json", by_alias=True)
 
 
 def expecting(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
-    """Return a policy with other expected pods."""
+    """Return a copy of the policy with `pods` as its expected pods."""
     return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"expected": pods})})
 
 

@@ -1,4 +1,4 @@
-"""A policy compiled for a fleet and a target workload: what the engine asks when it has to choose."""
+"""Compiles a scoring policy for a topology and an expected workload, and ranks nodes for a pod."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -26,26 +26,26 @@ RULES: dict[scoring_policies.PodRule, cost_rows.Rule] = {
 }
 
 _added_rules: dict[str, cost_rows.Rule] = {}
-"""Kept apart from `RULES`, by whose positions the compiled replay numbers its own rules."""
+"""Rules registered by `add_rule`. They are separate because the compiled replay numbers rules by position in `RULES`."""
 
 MAX_ROWS = 1024
-"""Rows kept; the oldest goes first. 60 kB each at 5,000 nodes."""
+"""The maximum number of cached cost rows, each 60 kB at 5,000 nodes. The oldest is dropped first."""
 
 
 MAX_DEMANDS = 4096
-"""Compiled requests kept; domains that are closed for a while make new ones without end."""
+"""The maximum number of cached compiled requests. Temporarily excluded domains keep producing new ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeChoice:
-    """The best node for one pod.
+    """A node chosen for one pod, with its cost.
 
     Attributes
     ----------
     gpu : int
-        GPU to share, -1 for every other kind of pod.
+        The GPU for a share, or -1 for any other request.
     cost : int
-        What the rule says, lower is better; nano-GPU for the opportunity cost.
+        The scoring rule's result, lower being better. The opportunity cost is in nano-GPUs.
     """
 
     node: int
@@ -55,20 +55,20 @@ class NodeChoice:
 
 @dataclass(slots=True, eq=False)
 class Scoring:
-    """A policy, ready to choose.
+    """A scoring policy compiled for one topology, which ranks nodes for pods.
 
-    Its caches (requests, cost rows) change what a decision costs, never what it is.
+    Its caches of requests and cost rows affect only speed, never a decision.
 
     Attributes
     ----------
     policy : ScoringPolicy
-        That of the cluster; `for_gang` has the others.
+        The cluster's policy. `for_gang` selects others.
     target : TargetWorkload
-        For a policy that states no expected pods; empty in a live scheduler.
+        The expected workload for a policy without `expectedPods`. It is empty in a live scheduler.
     compiled_with : ScoringPolicy or None
-        What `policy` was before an assignment, and is again when that names none for the cluster.
+        The original `policy`, which is restored when an assignment has no cluster policy.
     ancestors : mapping of tenant to tenants
-        Each with those above it, the nearest first; a tenant without a policy has that of the nearest with one.
+        Each tenant followed by its ancestors, nearest first. A tenant inherits the nearest policy.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -110,7 +110,7 @@ class Scoring:
         return same
 
     def assigned(self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]) -> "Scoring":
-        """Return the scoring of the same fleet under other policies."""
+        """Return a scoring for the same topology with a new policy assignment and tenant tree, or `self` if unchanged."""
         if (assignment, ancestors) == (self.assignment, self.ancestors):
             return self
         first, cluster = self.compiled_with or self.policy, assignment.cluster
@@ -119,7 +119,10 @@ class Scoring:
         return other
 
     def _under(self, chosen: scoring_policies.ScoringPolicy) -> "Scoring":
-        """Compile one other policy. Tables depend on it only in its expected pods, and whether it has weights at all."""
+        """Return a new scoring with the policy `chosen`, reusing the tables if possible.
+
+        The tables depend only on the policy's expected pods and on whether it has any nonzero weight.
+        """
         if chosen is self.policy:
             return Scoring(chosen, self.topology, self.target, self.tables, self.seed)
         weights = scoring_policies.pod_weights(chosen)
@@ -129,7 +132,7 @@ class Scoring:
         return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
     def demand(self, pod: requests.PodRequest) -> demands.Demand:
-        """Return the request compiled for the fleet."""
+        """Return the request compiled for this topology, from the cache if possible."""
         demand = self._demands.get(pod)
         if demand is None:
             if len(self._demands) >= MAX_DEMANDS:
@@ -159,7 +162,7 @@ class Scoring:
         return NodeChoice(node, int(row.gpu[node]), int(cost[best]))
 
     def _choose_within(self, row: cost_rows.Row, low: int, high: int | None) -> NodeChoice | None:
-        """Choose among the nodes of an interval."""
+        """Return the cheapest node in ``[low, high)``, or None if the pod fits on none."""
         cost = row.cost[low:high]
         for opens in self._openings(row.snapshot, row.wanted):
             cost = cost + opens[low:high]
@@ -182,12 +185,10 @@ class Scoring:
         return [NodeChoice(low + n, int(row.gpu[low + n]), int(cost[n])) for n in able.tolist()]
 
     def terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> placements.Terms:
-        """Take the cost of a choice apart: a signed term for each weight that mattered; their sum is the cost.
+        """Break the cost of a node choice down into its nonzero weighted terms, which add up to the cost.
 
-        Notes
-        -----
-        Costs are linear in the weights once the GPU is chosen, so the term of a weight is the cost of that node and GPU
-        when all other weights are nothing. Rules without weights have one term, the cost.
+        Once the GPU is fixed, the cost is linear in the weights, so each term is the cost with all other weights set to
+        zero. A rule without weights has the single term ``cost``.
         """
         terms: dict[str, int] = {}
         if self.policy.spec.pods.rule == "opportunity-cost":
@@ -201,9 +202,10 @@ class Scoring:
         return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
 
     def grant(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> snapshots.Grant:
-        """Return what a lone pod takes on its node: the shared GPU chosen, or the lowest free GPUs.
+        """Return a standalone pod's grant on the chosen node: the chosen GPU for a share, or else the lowest free GPUs.
 
-        The published experiments' rule. The engine's own device rules, which see links and NICs, are in `devices`.
+        The published experiments use this rule. The engine's own rules, which consider links and NICs, are in
+        `device_choice`.
         """
         mask = 1 << chosen.gpu if chosen.gpu >= 0 else 0
         free = int(snapshot.free_mask[chosen.node] & wanted.eligible[chosen.node])
@@ -220,25 +222,25 @@ class Scoring:
         return self.row(snapshot, wanted).cost[nodes]
 
     def row(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> cost_rows.Row:
-        """Return the up-to-date cost row of a request."""
+        """Return the request's cached costs on all nodes, after rescoring the nodes that changed."""
         row = self._rows.get(wanted.request)
         if row is None or row.snapshot is not snapshot:
             if row is None and len(self._rows) >= MAX_ROWS:
                 del self._rows[next(iter(self._rows))]
             row = self._rows[wanted.request] = cost_rows.new_row(snapshot, wanted)
         if self.policy.spec.pods.rule == "random":
-            row.version = -1  # its order changes with every version, on all nodes
+            row.version = -1  # The random costs of all nodes change with every snapshot version.
         rule = self.policy.spec.pods.rule
         row.refresh(RULES.get(rule) or _added_rules[rule], self.tables)
         return row
 
     def scarcity(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
-        """Return the scarcity price of one pod on every node, the only part of a cost that reads the whole fleet, (N,)."""
+        """Return the pod's extra cost on each node for using a scarce empty node. Only this term depends on other nodes."""
         nothing = np.zeros(len(snapshot.up), dtype=np.int64)
         return sum(self._openings(snapshot, wanted), nothing)
 
     def _openings(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Iterator[NDArray[np.int64]]:
-        """Yield, per machine size that has one, the scarcity price on the untouched machines larger than the pod."""
+        """Yield, for each priced node size larger than the pod, a per-node array with the scarcity price on its empty nodes."""
         if self.policy.spec.pods.rule != "opportunity-cost" or not wanted.gpus:
             return
         if self._opened is None or self._opened.snapshot is not snapshot:
@@ -251,18 +253,19 @@ class Scoring:
 
 
 def add_rule(name: str, rule: cost_rows.Rule) -> scoring_policies.ScoringPolicy:
-    """Make a rule for single pods known to this process, and return a policy that uses it.
+    """Register a custom scoring rule for standalone pods in this process, and return a policy that uses it.
 
     Raises
     ------
     ValueError
-        The name is that of a built-in rule, or is not a DNS label.
+        The name belongs to a built-in rule, or is not a DNS label.
     """
     if name in RULES:
         raise ValueError(f"scoring rule {name} is built in; choose another name")
     metadata = scoring_policies.Metadata(name=name)
     _added_rules[name] = rule
-    pods = scoring_policies.PodScoring().model_copy(update={"rule": name})  # documents can name built-in rules only
+    # Bypass validation, which allows only built-in rules.
+    pods = scoring_policies.PodScoring().model_copy(update={"rule": name})
     return scoring_policies.ScoringPolicy(metadata=metadata, spec=scoring_policies.Spec(pods=pods))
 
 
@@ -272,14 +275,14 @@ def compile_scoring(
     expected: targets.TargetWorkload | None = None,
     seed: int = 0,
 ) -> Scoring:
-    """Compile a policy for a fleet.
+    """Compile a scoring policy for a topology.
 
     Parameters
     ----------
     expected : TargetWorkload, optional
-        What the fleet is expected to serve, unless the policy says so; without either, rules see an empty target.
+        The expected workload if the policy has no `expectedPods`. It defaults to an empty one.
     seed : int
-        For the random baseline only.
+        Used only by the random baseline.
     """
     given = expected or targets.TargetWorkload(())
     wanted = expected_pods.target(chosen.spec.expected, fleet) if chosen.spec.expected else given

@@ -1,4 +1,4 @@
-"""One search for places: the values that every step of it needs."""
+"""The context that is passed to every step of a placement search."""
 
 from dataclasses import dataclass, replace
 
@@ -6,23 +6,24 @@ from scheduler.placement import bandwidths, scorings
 from scheduler.snapshot import snapshots, trees
 
 ROOT = 0
-"""Vertex of the whole fleet."""
+"""The tree vertex of the whole cluster."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Search:
-    """What is free, and how places are compared.
+    """The context of a placement search: the free capacity, the scoring policy and the domain to search.
 
     Attributes
     ----------
     score : Scoring
-        The policy, compiled for the fleet of `snapshot`.
+        The policy, compiled for the topology of `snapshot`.
     tiers : Tiers
-        Oversubscription of the network, for predicted bandwidth.
+        The network's oversubscription, for predicting bandwidth.
     within : int
-        Vertex of the domain to which the search is confined.
+        The vertex of the domain to search.
     thorough : bool
-        Whether roles change places to keep a rule over a label. They do at the start of a gang, and not for replacements.
+        Whether roles may be rearranged to satisfy a rule on a node label. This is set when a gang starts, but not for
+        replacement pods.
     """
 
     snapshot: snapshots.Snapshot
@@ -33,12 +34,11 @@ class Search:
 
     @property
     def tree(self) -> trees.CompiledTree:
-        """Return the tree of domains."""
         return self.snapshot.topology.tree
 
     @property
     def interval(self) -> tuple[int, int]:
-        """Return the first node of the domain, and the one after its last."""
+        """Return the half-open range of node rows in the searched domain."""
         return int(self.tree.first_node[self.within]), int(self.tree.last_node[self.within])
 
     def inside(self, domain: int) -> "Search":
@@ -46,5 +46,5 @@ class Search:
         return replace(self, within=domain)
 
     def on(self, snapshot: snapshots.Snapshot) -> "Search":
-        """Return the same search on another snapshot of the fleet."""
+        """Return a copy of the search that uses another snapshot of the same topology."""
         return replace(self, snapshot=snapshot)

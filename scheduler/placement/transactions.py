@@ -1,4 +1,4 @@
-"""Several changes to a snapshot as one transaction: try, then keep all of it or none."""
+"""Groups changes to a snapshot into a transaction that can be committed or rolled back."""
 
 from dataclasses import dataclass, field
 
@@ -26,12 +26,12 @@ class Plan:
     _log: list[tuple[bool, snapshots.Grant]] = field(default_factory=list)
 
     def take(self, grant: snapshots.Grant) -> None:
-        """Take a grant, to be undone by `rollback`."""
+        """Allocate a grant in the snapshot, and log the change for `rollback`."""
         self.snapshot.take(grant)
         self._log.append((True, grant))
 
     def release(self, grant: snapshots.Grant) -> None:
-        """Release a grant (a victim's, say), to be undone by `rollback`."""
+        """Free a grant in the snapshot, and log the change for `rollback`."""
         self.snapshot.release(grant)
         self._log.append((False, grant))
 

@@ -1,1 +1,1 @@
-"""Gangs that have to leave or move so that another one fits."""
+"""Plans which running gangs to preempt or move so that another gang fits."""

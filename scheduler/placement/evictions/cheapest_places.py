@@ -1,7 +1,7 @@
-"""Victims found place by place: those leave next that lose least for each pod that then has room.
+"""A greedy victim search that repeatedly picks the evictions with the lowest cost per additional pod that fits.
 
-What a gang holds says little about that. The one share that keeps a pod off a GPU is worth two on another GPU, and a gang
-without many GPUs may have the memory that lacks.
+A victim's size is a poor guide to that. Evicting one share may free a GPU where two would be needed on another, and a
+gang with few GPUs may hold the missing memory.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,13 +19,13 @@ from scheduler.snapshot import demands, snapshots
 Ints = domain_capacity.Ints
 
 NODES = 32
-"""Nodes that are looked at beside those of the plan so far. A plan with more nodes than that stands."""
+"""How many nodes are examined besides those of the current plan. A plan with more nodes is not improved."""
 
 OF_NODE = 8
-"""Up to so many gangs of a node every set is compared."""
+"""If a node has at most this many candidate victims, all their subsets are compared."""
 
 OF_GPU = 7
-"""On a node with more gangs, every set of so many on one GPU is: as many as a GPU has partitions."""
+"""On busier nodes, subsets of up to this many gangs per GPU are compared. A GPU has at most 7 MIG partitions."""
 
 
 def find(
@@ -35,12 +35,12 @@ def find(
     plan: preemption.Preemption,
     trials: int,
 ) -> tuple[victim_search.Running, ...]:
-    """Return victims of which none can be spared, to be compared with those of a plan; () where none were found.
+    """Greedily find a minimal set of victims as an alternative to those of `plan`, or return () if none is found.
 
     Parameters
     ----------
     trials : int
-        The engine is asked so many times at most.
+        The maximum number of calls to `engine.fits`.
     """
     counts = refusals.smallest(gang)
     roles = [role for role, count in zip(gang.roles, counts, strict=True) if count]
@@ -68,7 +68,10 @@ def _first(
     sets: Sequence[Sequence[victim_search.Running]],
     fits: Callable[[snapshots.Snapshot], bool],
 ) -> tuple[victim_search.Running, ...]:
-    """Return what is needed of the first set that suffices: counts know nothing of segments."""
+    """Return the first victim set with which the gang fits, without its unnecessary victims, or () if there is none.
+
+    The sets must be checked because they come from pod counts, which ignore segments.
+    """
     try:
         enough = next((victims for victims in sets if fits(victim_search.without(snapshot, victims))), ())
         return victim_search.prune(snapshot, enough, fits)
@@ -79,7 +82,10 @@ def _first(
 def _promising(
     snapshot: snapshots.Snapshot, pod: demands.Demand, weaker: Sequence[victim_search.Running], rows: Ints
 ) -> list[int]:
-    """Return those of some nodes where one more pod should cost least: what lacks of GPUs, at the node's mean price."""
+    """Return up to `NODES` of `rows` with the lowest estimated eviction cost for one more pod.
+
+    The estimate is the missing milli-GPUs times the mean price of the node's victims.
+    """
     if len(rows) <= NODES:
         return list(rows.tolist())
     pool, size = victim_search.pool(weaker), len(snapshot.up)
@@ -97,12 +103,12 @@ def _promising(
 
 @dataclass(slots=True, eq=False)
 class _Steps:
-    """The search in one domain.
+    """The state of the greedy victim search in one domain.
 
     Attributes
     ----------
     _options : dict of int to list
-        By node, for each number of pods that it can gain: the least price of that, and who leaves for it.
+        For each node and each number of additional pods, the lowest price and the victims that achieve it.
     """
 
     rooms: Sequence[node_headroom.NodeRoom]
@@ -111,7 +117,7 @@ class _Steps:
     _options: dict[int, list[tuple[int, int, list[int]]]] = field(default_factory=dict)
 
     def take(self, lacking: int) -> list[int]:
-        """Return who leaves for so many more pods; nobody where all do not suffice."""
+        """Return the indices of victims whose eviction lets `lacking` more pods fit, or [] if that is impossible."""
         pods = {room.row: self._pods(room) for room in self.rooms}
         while lacking > 0:
             steps = [
@@ -130,7 +136,7 @@ class _Steps:
         return sorted(self._gone)
 
     def _left(self, room: node_headroom.NodeRoom) -> Ints:
-        """Return the set of those that leave a node so far."""
+        """Return a 0/1 vector that marks which of the node's gangs are already chosen as victims."""
         return np.array([turn in self._gone for turn in room.turns.tolist()], dtype=np.int64)
 
     def _pods(self, room: node_headroom.NodeRoom) -> int:
@@ -153,7 +159,11 @@ class _Steps:
 
 
 def _sets(room: node_headroom.NodeRoom, left: Ints, prices: Ints) -> Iterator[Ints]:
-    """Yield the sets of a node's gangs that are compared: all; or all of one GPU, and the GPUs that cost least to empty."""
+    """Yield the victim sets to compare on a node, as 0/1 matrices.
+
+    With few gangs, these are all subsets. Otherwise they are the subsets on each GPU, and the sets that empty the
+    cheapest GPUs.
+    """
     staying = np.flatnonzero(left == 0)
     staying = staying[np.argsort(prices[staying], kind="stable")]
     alone = np.eye(len(left), dtype=np.int64)
@@ -168,7 +178,7 @@ def _sets(room: node_headroom.NodeRoom, left: Ints, prices: Ints) -> Iterator[In
 
 
 def _completed(room: node_headroom.NodeRoom, sets: Ints, prices: Ints, pods: int) -> Ints:
-    """Return sets with the gangs beside them that give most cheaply what so many pods lack but GPUs."""
+    """Extend each victim set with the cheapest further gangs until it frees enough non-GPU resources for `pods` pods."""
     for amounts, needed in zip(room.amounts.T, room.each * pods - room.free, strict=True):
         lacks = needed - sets @ amounts
         while (lacks > 0).any():

@@ -1,4 +1,4 @@
-"""Moves: whole gangs to put elsewhere so that a domain of the wanted size opens."""
+"""Plans how to move whole running gangs so that a domain has enough free capacity for a waiting gang."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from scheduler.snapshot import bulk
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """One gang from its old devices to new ones."""
+    """A running gang and the new placement that it moves to."""
 
     running: victim_search.Running
     placement: placements.Placement
@@ -44,28 +44,28 @@ def find_moves(
     most: int = victim_search.NO_LIMIT,
     trials: int = victim_search.NO_LIMIT,
 ) -> Defragmentation | reasons.Rejection:
-    """Find gangs to move so that a gang fits, whatever its priority.
+    """Plan moves of running gangs, regardless of priority, that let `gang` fit.
 
     Parameters
     ----------
     running : sequence of Running
-        What holds the devices of the snapshot. Only preemptible gangs are moved.
+        The gangs allocated in the snapshot. Only preemptible gangs are moved.
     most : int
-        Plans that move more gangs are not worth it.
+        The maximum number of gangs to move.
     trials : int
-        After asking so many times whether the gang fits, the best plan so far is returned: what bounds the time.
+        Bounds the search time. After this many fit checks, the best plan so far is returned.
 
     Returns
     -------
     Defragmentation
-        A plan: nothing is moved, the snapshot is unchanged to the byte.
+        Only a plan. The snapshot is not modified.
     Rejection
-        Why the gang does not fit; a cause says that no moves were found.
+        Why the gang does not fit, with a cause stating that no moves were found.
 
     Notes
     -----
-    Domain by domain: the cheapest clearing, the gang into the room, then the moved gangs one after the other, largest
-    first, wherever the engine puts them. The cheapest domain in which all of them find a place wins.
+    For each domain, the search removes the cheapest set of gangs, places `gang`, and then places the removed gangs
+    anywhere, largest first. The cheapest domain for which all of them fit wins.
     """
     snapshot, score, tiers = search.snapshot, search.score, search.tiers
     answer = engine.place(snapshot, gang, score, tiers)
@@ -96,7 +96,7 @@ def find_moves(
 def _resettle(
     search: searches.Search, gone: Sequence[victim_search.Running], gang: gangs.Gang
 ) -> Defragmentation | None:
-    """Place the gang in a cleared domain and the gangs that had to go elsewhere; None when one finds no place."""
+    """Plan to place `gang` without the gangs in `gone`, and then to place those again. Return None if any does not fit."""
     room = victim_search.without(search.snapshot, gone)
     placement = engine.place(room, gang, search.score, search.tiers, search.within)
     if not isinstance(placement, placements.Placement):

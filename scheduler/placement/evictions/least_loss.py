@@ -1,4 +1,4 @@
-"""The set of gangs whose leaving loses least, among those that come into question: all sets are compared by counts first."""
+"""Improves a preemption plan by comparing all subsets of the candidate victims, filtered first by capacity counts."""
 
 import itertools
 from collections.abc import Callable, Iterator, Sequence
@@ -15,13 +15,13 @@ from scheduler.placement.feasibility import domain_capacity, node_capacity, refu
 Ints = domain_capacity.Ints
 
 MOST = 14
-"""Gangs of which every set is compared: 16,383 sets."""
+"""The maximum number of candidate victims whose subsets are all compared (16,383 subsets)."""
 
 CELLS = 1 << 22
-"""Sets times nodes that are counted at once; of more nodes fewer gangs are compared."""
+"""The limit on subsets times nodes evaluated at once. Candidates are dropped to stay within it."""
 
 TRIALS = 100
-"""Sets for which the engine is asked."""
+"""The maximum number of victim sets that are checked with the engine."""
 
 
 def least(
@@ -32,17 +32,18 @@ def least(
     trials: int = TRIALS,
     quota: int = 0,
 ) -> preemption.Preemption:
-    """Return the plan whose victims lose least, whatever the gang lacks: GPUs, shares, partitions, CPU or memory.
+    """Return the cheapest preemption plan found, or `plan` if none is cheaper.
 
-    For a gang of one role it is the best of all plans if at most `MOST` gangs may leave.
+    It considers GPUs, shares, partitions, CPU and memory. For a single role and at most `MOST` candidates, the result
+    is optimal.
 
     Parameters
     ----------
     weaker : sequence of Running
-        Gangs that may leave, the victims of `plan` among them. If there are more than `MOST`, the victims are compared with
-        those that lose least for what they hold.
+        The candidate victims, including those of `plan`. Of more than `MOST`, only the plan's victims and the gangs
+        with the lowest cost per milli-GPU are compared.
     trials : int
-        The engine is asked so many times at most.
+        The maximum number of fit checks.
     quota : int
         As in `preemption.with_quota`.
     """
@@ -65,7 +66,7 @@ def _first(
     sets: Iterator[tuple[victim_search.Running, ...]],
     plan: preemption.Preemption,
 ) -> preemption.Preemption:
-    """Return the plan of the first set that makes room, else the given one."""
+    """Return a plan for the first victim set whose eviction lets the gang fit, or `plan` if there is none."""
     for subset in sets:
         if engine.fits(victim_search.without(search.snapshot, subset), gang, search.score, search.tiers):
             placement = engine.place(victim_search.without(search.snapshot, subset), gang, search.score, search.tiers)
@@ -77,7 +78,7 @@ def _first(
 def _considered(
     weaker: Sequence[victim_search.Running], plan: preemption.Preemption
 ) -> tuple[victim_search.Running, ...]:
-    """Return the victims of a plan and those that lose least for what they hold, as many as can be compared."""
+    """Return at most `MOST` candidate victims: those of `plan`, then the gangs with the lowest cost per milli-GPU."""
     victims = {victim.gang.name for victim in plan.victims}
 
     def order(candidate: victim_search.Running) -> tuple[bool, float, str]:
@@ -96,7 +97,7 @@ def _cheaper(
     quota: int,
     could_fit: Callable[[Ints], NDArray[np.bool_]],
 ) -> Iterator[tuple[victim_search.Running, ...]]:
-    """Yield the sets that lose less than the ceiling and could make room, those first that lose least."""
+    """Yield, cheapest first, the victim sets that cost less than `ceiling`, free `quota` and pass `could_fit`."""
     sets = node_headroom.every_set(len(movable))[1:]
     price = sets @ np.array([victim.price for victim in movable], dtype=np.int64)
     broken = sets @ np.array([min(victim.broken, victim_search.BUDGETS // 1000) for victim in movable], dtype=np.int64)
@@ -113,7 +114,7 @@ def _cheaper(
 def _roles_could_fit(
     search: searches.Search, gang: gangs.Gang, movable: Sequence[victim_search.Running], sets: Ints
 ) -> NDArray[np.bool_]:
-    """Return for which sets each role by itself may have room; true where counts say nothing."""
+    """Return for each victim set whether each role, on its own, might fit. It is True unless counts rule that out."""
     snapshot, emptied = search.snapshot, victim_search.without(search.snapshot, movable)
     rows = {grant.node for victim in movable for grant in victim.grants}
     able = np.ones(len(sets), dtype=np.bool_)

@@ -1,4 +1,4 @@
-"""How many pods one node holds without some of its gangs, for many sets of gangs at once and without a copy of the snapshot."""
+"""Counts the pods that fit on a node after evictions, for many victim sets at once and without copying the snapshot."""
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
@@ -16,20 +16,20 @@ Ints = domain_capacity.Ints
 
 @dataclass(frozen=True, slots=True, eq=False)
 class NodeRoom:
-    """One node, as one request sees it.
+    """One node's free resources and those held by each candidate victim, as far as one pod request needs them.
 
     Attributes
     ----------
     turns : ndarray of int64, shape (H,)
-        The gangs that hold something here, by their positions among all that may leave.
+        The gangs on this node, as indices into the list of all candidate victims.
     milli, slices : ndarray of int64, shape (H, G)
-        What each of them has of each GPU.
+        Each gang's milli-GPUs and MIG slices on each GPU.
     amounts : ndarray of int64, shape (H, R)
-        What each has of the other things that the request asks for: pod slots, CPU, memory and so on.
+        Each gang's use of the other requested resources: pod slots, CPU, memory and so on.
     free, each : ndarray of int64, shape (R,)
-        How much of these is free, and how much one pod needs.
+        The free amounts of those resources, and the amounts that one pod needs.
     most : int
-        Pods that fit when all gangs have left. That covers what is not counted here, such as taints.
+        The pods that fit if all candidates are evicted. This covers constraints not counted here, such as taints.
     """
 
     snapshot: snapshots.Snapshot
@@ -44,12 +44,12 @@ class NodeRoom:
     most: int
 
     def pods(self, sets: Ints) -> Ints:
-        """Return at most how many pods fit without each set: a row of H numbers, 1 for a gang that leaves."""
+        """Return an upper bound on the pods that fit after evicting each set. A row of `sets` has 1 for each victim."""
         others = ((self.free + sets @ self.amounts) // self.each).min(axis=1)
         return np.asarray(np.maximum(0, np.minimum(self.by_gpus(sets), others)))
 
     def by_gpus(self, sets: Ints) -> Ints:
-        """Return the pods that the GPUs alone allow without each set."""
+        """Return how many pods fit after evicting each victim set, considering only GPUs."""
         snapshot, pod, row = self.snapshot, self.pod, self.row
         if pod.kind is requests.RequestKind.CPU:
             return np.full(len(sets), self.most)
@@ -71,7 +71,7 @@ class NodeRoom:
 
 @cache
 def every_set(size: int) -> Ints:
-    """Return all sets of so many members; the bits of a row's number say who is in it."""
+    """Return all subsets of `size` items as a 0/1 matrix, in which row i holds the bits of i."""
     return np.arange(1 << size)[:, None] >> np.arange(size) & 1
 
 
@@ -82,7 +82,10 @@ def of(
     rows: Collection[int],
     most: device_capacity.Counts,
 ) -> list[NodeRoom]:
-    """Return those of some nodes on which gangs may leave; `most` has the pods of every node when all have left."""
+    """Return a `NodeRoom` for each of `rows` that hosts a gang of `movable`.
+
+    `most` gives the pods that fit on each node if all those gangs are evicted.
+    """
     held: dict[int, dict[int, list[snapshots.Grant]]] = {row: {} for row in sorted(rows)}
     for turn, holder in enumerate(movable):
         for grant in holder.grants:

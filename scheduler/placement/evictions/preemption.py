@@ -1,4 +1,4 @@
-"""Victims: the cheapest set of whole gangs to evict so that a gang of higher priority fits."""
+"""Finds the cheapest set of whole gangs to preempt so that a higher-priority gang fits."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -38,28 +38,27 @@ def preempt(
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     trials: int = victim_search.NO_LIMIT,
 ) -> Preemption | reasons.Rejection:
-    """Choose victims for a gang.
+    """Choose the cheapest lower-priority gangs to preempt so that `gang` fits.
 
     Parameters
     ----------
     running : sequence of Running
-        What holds the devices of `snapshot`. Gangs that are not preemptible, or not of lower priority, are left alone.
+        The gangs allocated in `snapshot`. Only preemptible gangs of lower priority become victims.
     trials : int
-        After asking so many times whether the gang fits, the cheapest victims so far are returned, though some could be
-        spared; or a rejection where none were found yet.
+        After this many fit checks, the cheapest victims so far are returned, even if some are unnecessary. If none were
+        found yet, the result is a rejection.
 
     Returns
     -------
     Preemption
-        A plan: nothing is released, `snapshot` is unchanged to the byte.
+        Only a plan. `snapshot` is not modified.
     Rejection
         The gang does not fit even without all possible victims.
 
     Notes
     -----
-    Domain by domain (`victim_search.candidates`), the cheapest clearing wins; ties go to fewer victims, then to the
-    domain that was tried first. It is the optimum where a domain has at most `victim_search.EXACT` possible victims, and
-    minimal everywhere.
+    The cheapest victim set of any domain in `victim_search.candidates` wins. Ties go to fewer victims, then to the
+    domain tried first. The set is always minimal, and optimal if a domain has at most `victim_search.EXACT` candidates.
     """
     answer = engine.place(snapshot, gang, score, tiers)
     if isinstance(answer, placements.Placement):
@@ -83,7 +82,7 @@ def preempt(
             if cleared is not None:
                 best = victims = cleared
                 ceiling = sum(victim.burden for victim in cleared)
-        # Confined to one domain the victims are all needed; with the whole fleet to choose from, perhaps not.
+        # All victims are needed within their domain, but some may not be once the gang can use the whole cluster.
         anywhere = budget.counting(partial(engine.fits, gang=gang, score=score, tiers=tiers))
         victims = victim_search.prune(snapshot, victims, anywhere)
     except victim_search.SearchLimit:
@@ -99,12 +98,9 @@ def with_quota(
     plan: Preemption | reasons.Rejection,
     quota: int,
 ) -> Preemption | reasons.Rejection:
-    """Return a plan whose victims give back enough quota too: those leave beside them that are cheapest for their quota.
+    """Extend a preemption plan until its victims also free `quota` milli-GPUs of quota, or return a rejection.
 
-    Parameters
-    ----------
-    quota : int
-        GPU milli.
+    The gangs with the lowest cost per unit of quota are added first, and then unnecessary victims are dropped.
     """
     if isinstance(plan, reasons.Rejection) or victim_search.quota(plan.victims) >= quota:
         return plan
@@ -125,12 +121,12 @@ def with_quota(
 
 
 def _weaker(gang: gangs.Gang, running: Sequence[victim_search.Running]) -> list[victim_search.Running]:
-    """Return the gangs that may leave for another one."""
+    """Return the preemptible running gangs whose priority is lower than that of `gang`."""
     return [other for other in running if other.gang.preemptible and other.gang.priority < gang.priority]
 
 
 def _placed(search: searches.Search, gang: gangs.Gang, victims: Sequence[victim_search.Running]) -> Preemption:
-    """Place a gang that fits without its victims."""
+    """Build the `Preemption` for victims whose eviction has already been shown to let the gang fit."""
     final = engine.place(victim_search.without(search.snapshot, victims), gang, search.score, search.tiers)
     if not isinstance(final, placements.Placement):
         raise snapshots.InvariantError(f"gang {gang.name} fits without its victims by counts, but has no placement")

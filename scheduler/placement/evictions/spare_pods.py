@@ -1,4 +1,4 @@
-"""Pods that elastic gangs give up for a more important gang, instead of leaving whole: the last ones by rank."""
+"""Shrinks elastic gangs for a higher-priority gang by preempting only their highest-ranked pods."""
 
 import bisect
 from collections.abc import Mapping, Sequence
@@ -11,14 +11,14 @@ from scheduler.placement.evictions import preemption, victim_search
 
 @dataclass(frozen=True, slots=True)
 class Elastic:
-    """A gang that may be taken away, and can run on with fewer pods.
+    """A candidate victim that can keep running with fewer pods.
 
     Attributes
     ----------
     sizes : tuple of int
-        Those with which it can, ascending.
+        The sizes that it can shrink to, ascending.
     quotas : tuple of int
-        What it gives back at each of these, as `Running.quota`.
+        The quota that it frees at each size, as in `Running.quota`.
     """
 
     whole: victim_search.Running
@@ -26,7 +26,7 @@ class Elastic:
     quotas: tuple[int, ...]
 
     def beyond(self, step: int) -> victim_search.Running:
-        """Return what it gives up to have one of its sizes; nothing for the step after the last."""
+        """Return the part of the gang that is evicted if it shrinks to `sizes[step]`. It is empty past the last step."""
         if step == len(self.sizes):
             return replace(self.whole, grants=(), quota=0)
         return replace(self.whole, grants=self.whole.grants[self.sizes[step] :], quota=self.quotas[step])
@@ -39,16 +39,17 @@ def lessen(
     elastic: Sequence[Elastic],
     quota: int,
 ) -> preemption.Preemption:
-    """Return a plan in which elastic gangs keep as many pods as they can; its victims have only the grants that they lose.
+    """Revise a preemption plan so that elastic gangs shrink as little as possible instead of being evicted entirely.
 
-    No gang leaves whole where the spare pods of all elastic ones suffice. Otherwise the victims are those of the plan.
+    The victims in the result list only the grants that they lose. If shrinking all elastic gangs suffices, no gang is
+    evicted entirely. Otherwise the victims are those of `plan`.
 
     Parameters
     ----------
     elastic : sequence of Elastic
-        Victims of the plan, and others that may give up pods in their place; the first ones keep theirs first.
+        The plan's elastic victims, and other gangs that may shrink instead. Earlier entries keep their pods first.
     quota : int
-        GPU milli that the victims have to give back.
+        The milli-GPUs of quota that the victims must free.
     """
 
     def suffice(victims: Mapping[str, victim_search.Running]) -> bool:

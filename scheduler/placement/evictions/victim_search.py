@@ -1,4 +1,4 @@
-"""Which running gangs to take away so that another gang fits: the search that preemption and defragmentation share."""
+"""Searches for running gangs to remove so that another gang fits. Preemption and defragmentation both use it."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -14,13 +14,16 @@ from scheduler.snapshot import bulk, snapshots
 Ints = domain_capacity.Ints
 
 DOMAINS = 16
-"""Domains of each level that are tried."""
+"""The maximum number of domains to try at each level."""
 
 EXACT = 8
-"""Up to so many gangs in a domain every set is considered: 255 of them; with more, the greedy set stands."""
+"""With at most this many candidates in a domain, all (255) subsets are tried. With more, the search is greedy."""
 
 BUDGETS = 1 << 30
-"""Broken budgets that would outweigh a price of one; those of a thousand victims never do."""
+"""The weight of one unit of price relative to one violated PodDisruptionBudget.
+
+It is so large that the violations of a thousand victims only break ties.
+"""
 
 Fits = Callable[[snapshots.Snapshot], bool]
 
@@ -29,17 +32,17 @@ NO_LIMIT = 1 << 30
 
 
 class SearchLimit(Exception):
-    """The search has asked as often as it may."""
+    """The search has used up its budget of fit checks."""
 
 
 @dataclass(slots=True)
 class Budget:
-    """How often a search may still ask whether a gang fits: what bounds its time."""
+    """The number of fit checks that a search has left, which bounds its running time."""
 
     left: int = NO_LIMIT
 
     def counting(self, fits: Fits) -> Fits:
-        """Return the same question, which takes from the budget and raises `SearchLimit` at its end."""
+        """Wrap `fits` so that each call uses up one unit of the budget, and raises `SearchLimit` if none is left."""
 
         def ask(snapshot: snapshots.Snapshot) -> bool:
             if self.left <= 0:
@@ -52,19 +55,18 @@ class Budget:
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """A gang that holds devices.
+    """A running gang as a candidate victim.
 
     Attributes
     ----------
     grants : tuple of Grant
-        All that it holds.
+        All its allocations.
     cost : int
-        What it costs to take it away, such as the GPU-seconds since its last checkpoint; -1 when the caller does not
-        know, for GPUs times priority.
+        The cost of evicting it, such as the GPU-seconds since its last checkpoint. -1 selects the default of `price`.
     broken : int
-        PodDisruptionBudgets that its eviction would break: of equal victims those leave that break fewest.
+        The number of PodDisruptionBudgets that its eviction would violate. This breaks ties between equal costs.
     quota : int
-        GPU milli that it gives back of the quota from which the other gang starts.
+        The milli-GPUs that its eviction frees in the preemptor's quota.
     """
 
     gang: gangs.Gang
@@ -75,25 +77,25 @@ class Running:
 
     @property
     def price(self) -> int:
-        """Return the cost, or the stand-in for it: at least 1, so that no gang is taken away for nothing."""
+        """Return the eviction cost. It defaults to GPUs times (priority + 1), and then is at least 1, so it is never free."""
         return self.cost if self.cost >= 0 else max(1, self.gang.gpus) * max(1, self.gang.priority + 1)
 
     @property
     def burden(self) -> int:
-        """Return what victims are compared by: the price, and between equal prices the broken budgets."""
+        """Return an integer that orders victims by price, then by the number of violated PodDisruptionBudgets."""
         return self.price * BUDGETS + min(self.broken, BUDGETS // 1000)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Pool:
-    """Gangs that may be taken away, with all that they hold as columns.
+    """The candidate victims, with their grants as arrays.
 
     Attributes
     ----------
     gangs : tuple of Running
         In the order that breaks ties.
     node, weight, owner : ndarray of int64
-        One entry per grant: its node, the milli-GPU that it frees (at least 1), its gang's position in `gangs`.
+        For each grant: its node, the milli-GPUs that it frees (at least 1), and its gang's index in `gangs`.
     """
 
     gangs: tuple[Running, ...]
@@ -103,12 +105,11 @@ class Pool:
 
 
 def quota(victims: Iterable[Running]) -> int:
-    """Return the GPU milli of the other gang's quota that some victims give back."""
+    """Return the milli-GPUs that evicting the victims frees in the preemptor's quota."""
     return sum(victim.quota for victim in victims)
 
 
 def pool(movable: Sequence[Running]) -> Pool:
-    """Return the pool of some gangs."""
     rows = [
         (grant.node, max(1, grant.gpu_milli), turn) for turn, holder in enumerate(movable) for grant in holder.grants
     ]
@@ -117,7 +118,7 @@ def pool(movable: Sequence[Running]) -> Pool:
 
 
 def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.Snapshot:
-    """Return a copy of a snapshot in which some gangs have given everything back."""
+    """Return a copy of the snapshot in which all resources of the gangs in `gone` are free."""
     room = snapshot.copy()
     bulk.release_all(room, [grant for holder in gone for grant in holder.grants])
     return room
@@ -126,17 +127,17 @@ def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.
 def candidates(
     snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
 ) -> list[int]:
-    """Return the domains in which a gang could be given room, those that lack least first.
+    """Return the domains in which evictions could let the gang fit, finest level and smallest shortfall first.
 
     Parameters
     ----------
     emptied : Snapshot
-        `snapshot` without any of the gangs that may be taken away.
+        `snapshot` without any of the candidate victims.
 
     Notes
     -----
-    At every level from the finest at which the emptied fleet holds each role up to the required one, the `DOMAINS`
-    domains that hold most pods now. With several roles the first one that has pods stands for all.
+    Each level up to the required one contributes the `DOMAINS` domains that fit the most pods now, among those that fit
+    the role in `emptied`. Of several roles, only the first that has pods is considered.
     """
     fabric_tree = snapshot.topology.tree
     counts = refusals.smallest(gang)
@@ -157,27 +158,27 @@ def candidates(
 def clear(
     snapshot: snapshots.Snapshot, movable: Pool, domain: int, fits: Fits, ceiling: int
 ) -> tuple[Running, ...] | None:
-    """Find a cheap set of gangs without which `fits` holds.
+    """Find a cheap set of victims in a domain whose removal makes `fits` true.
 
     Parameters
     ----------
     domain : int
-        Only gangs that hold something in this domain are considered.
+        Only gangs with a pod in this domain are considered.
     fits : callable
-        Returns whether a snapshot has room; more room must not turn it false.
+        Returns whether the preemptor fits a snapshot. Freeing more capacity must never make it false.
     ceiling : int
-        Sets with as much `burden`, or more, are of no interest.
+        The total `burden` of the set must be below this.
 
     Returns
     -------
     tuple of Running or None
-        Minimal: with any one of them back, `fits` is false. None when all together do not suffice, or cost too much.
+        A minimal set: `fits` is false if any victim stays. None if no set suffices below the ceiling.
 
     Notes
     -----
-    Greedy: gangs are taken away in the order of cost per milli-GPU freed in the domain until `fits`, found by
-    bisection; then each that is not needed comes back, dearest first. Up to `EXACT` gangs the cheaper sets are then
-    tried one by one, cheapest first. Every trial is a copy of the snapshot, so that nothing is ever undone.
+    Gangs are sorted by cost per milli-GPU freed in the domain, and bisection finds the shortest prefix that suffices.
+    Unnecessary victims are then dropped, most expensive first. With at most `EXACT` candidates, all cheaper sets are
+    tried too, cheapest first. Every trial uses a copy of the snapshot, so nothing needs undoing.
     """
     inside = _inside(snapshot, movable, domain)
     if not inside or not fits(without(snapshot, inside)):
@@ -192,12 +193,12 @@ def clear(
 
 
 def prune(snapshot: snapshots.Snapshot, chosen: Sequence[Running], fits: Fits) -> tuple[Running, ...]:
-    """Drop gangs that need not go, dearest first."""
+    """Return `chosen` without the victims that `fits` does not need, sparing the most expensive first."""
     work = without(snapshot, chosen)
     kept = list(chosen)
     for spared in sorted(chosen, key=lambda victim: (-victim.burden, victim.gang.name)):
         trial = work.copy()
-        # What it held on nodes that are down is no room, and could not be taken back.
+        # Grants on unschedulable nodes free no usable capacity, and `take_all` would reject them.
         _stay(trial, [grant for grant in spared.grants if trial.up[grant.node]])
         if fits(trial):
             work = trial
@@ -206,7 +207,7 @@ def prune(snapshot: snapshots.Snapshot, chosen: Sequence[Running], fits: Fits) -
 
 
 def _stay(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
-    """Take back what a gang held, which may be more CPU than its nodes have."""
+    """Allocate a spared victim's grants again, even if that overcommits the CPU of its nodes."""
     try:
         bulk.take_all(snapshot, grants)
     except snapshots.InvariantError:
@@ -215,7 +216,7 @@ def _stay(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> No
 
 
 def _shortest(snapshot: snapshots.Snapshot, inside: Sequence[Running], fits: Fits) -> Sequence[Running]:
-    """Return the shortest beginning of a list of gangs without which `fits` holds; the whole list suffices."""
+    """Return the shortest prefix of `inside` whose removal makes `fits` true. Removing the whole list must suffice."""
     low, high = 0, len(inside)
     without_low = snapshot
     while low + 1 < high:
@@ -229,7 +230,7 @@ def _shortest(snapshot: snapshots.Snapshot, inside: Sequence[Running], fits: Fit
 
 
 def _inside(snapshot: snapshots.Snapshot, movable: Pool, domain: int) -> list[Running]:
-    """Return the gangs with something in a domain, cheapest per milli-GPU freed there first."""
+    """Return the candidate victims with a pod in the domain, sorted by cost per milli-GPU freed there."""
     low, high = snapshot.topology.tree.first_node[domain], snapshot.topology.tree.last_node[domain]
     rows = (movable.node >= low) & (movable.node < high)
     freed = np.zeros(len(movable.gangs), dtype=np.int64)

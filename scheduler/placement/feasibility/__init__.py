@@ -1,1 +1,1 @@
-"""How many pods fit where, and why not more."""
+"""Computes how many pods fit on each node and in each domain, and what limits that number."""

@@ -1,4 +1,4 @@
-"""How many pods of one request the devices of every node allow: GPUs, shares, partitions, and sets of devices that agree."""
+"""Counts how many identical pods fit on each node's free GPUs, shares and partitions, including device constraints."""
 
 import itertools
 from dataclasses import replace
@@ -13,21 +13,16 @@ from scheduler.snapshot import demands, snapshots, topologies
 Counts = NDArray[np.int32]
 
 Part = slice | NDArray[np.int64]
-"""Some nodes: an interval, or one by one."""
+"""A selection of node rows, as a slice or an index array."""
 
 UNLIMITED = 1 << 30
-"""Pods that a resource allows which the pod does not ask for."""
+"""The pod count that stands for no limit, used for resources that the pod does not request."""
 
 ALL = slice(None)
 
 
 def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
-    """Return the pods that the GPUs alone allow on every node; nodes that are down may count here.
-
-    Returns
-    -------
-    ndarray of int32, shape of `part`
-    """
+    """Return how many pods fit on each node of `part`, considering only GPUs. Unschedulable nodes may be counted."""
     if pod.parts:
         return parts_that_fit(snapshot.gpu_free[part] // np.int32(pod.gpu_milli), pod, part)
     match pod.kind:
@@ -46,18 +41,18 @@ def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Pa
 
 
 def parts_that_fit(places: NDArray[np.integer], pod: demands.Demand, part: Part) -> Counts:
-    """Return the pods that find a GPU of its own for each one of their parts.
+    """Return how many pods with a multi-part GPU request fit, if each requested GPU must be a distinct matching device.
 
     Parameters
     ----------
     places : ndarray, shape (n, G)
-        How many pods each GPU has room for: of the nodes of `part`, or in several states of its one node.
+        How many more pods each GPU can take. The rows are the nodes of `part`, or several states of its only node.
 
     Notes
     -----
-    Exact, by Hall's theorem: p pods fit if and only if, for every set of parts with k GPUs in all, the GPUs that suit any of
-    them have p times k places, where no GPU counts for more than p. So without its j roomiest GPUs a node needs p times
-    k - j places, for every j below k.
+    The count is exact, by Hall's theorem. p pods fit if and only if, for every set of parts with k GPUs in total, the
+    GPUs that match any of them have p * k places, with no GPU counting for more than p. So without its j emptiest GPUs
+    a node needs p * (k - j) places, for every j below k.
     """
     columns = np.arange(places.shape[1], dtype=np.uint32)
     fit = np.full(len(places), UNLIMITED if pod.gpus <= len(columns) else 0, dtype=np.int32)
@@ -85,17 +80,17 @@ def usable_gpus(pod: demands.Demand, width: int, part: Part = ALL) -> NDArray[np
 
 
 def _all_eligible(fleet: topologies.Topology, pod: demands.Demand, part: Part) -> bool:
-    """Return whether every GPU suits the pod, as in most fleets; then no flags are needed."""
+    """Return whether every GPU of the nodes matches the request. In that common case no masking is needed."""
     return bool((pod.eligible[part] == fleet.all_gpus[part]).all())
 
 
 def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
-    """Return the pods that find devices which fulfil the pod's constraints; nodes that are down may count here.
+    """Return how many pods fit on each node under the pod's device constraints. Unschedulable nodes may be counted.
 
     Notes
     -----
-    Exact. The groups of devices that agree do not share any, so what they hold adds up. Pods whose devices differ: p pods
-    find g devices each if and only if the groups, each with at most p devices, have p times g.
+    The count is exact. Attribute groups are disjoint, so their capacities add up. Under a distinct constraint, p pods
+    get g devices each if and only if the groups, counted with at most p devices each, have p * g.
     """
     assert pod.groups is not None
     if pod.groups.parts_kinds:
@@ -111,12 +106,14 @@ def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
 
 
 def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Counts:
-    """Return for how many pods some GPUs and NICs by node and group suffice, if no pod may have two devices of a group.
+    """Return how many pods fit on each node if no pod may have two devices from the same attribute group.
+
+    `gpus` and `nics` count the free devices by node and group. Each pod needs `own_gpus` and `own_nics`.
 
     Notes
     -----
-    Exact. A group serves each of p pods once at most. The three sums are the cuts of the flow from both kinds to the groups,
-    and an equitable colouring of its edges deals that flow out to the pods.
+    The count is exact. A group serves each of p pods at most once. The three sums are the cuts of the flow from both
+    device kinds to the groups, and an equitable edge colouring divides that flow among the pods.
     """
     fit = np.zeros(len(gpus), dtype=np.int32)
     cuts = (gpus, own_gpus), (nics, own_nics), (gpus + nics, own_gpus + own_nics)
@@ -126,7 +123,7 @@ def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Coun
 
 
 def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part) -> tuple[Counts, Counts]:
-    """Return `sets_by_group` of the GPUs and of the NICs of a pod whose devices all have to differ."""
+    """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint."""
     assert pod.groups is not None
     rules = replace(pod.groups.rule, nics=False), replace(pod.groups.rule, gpus=False)
     gpus, nics = (sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), part) for rule in rules)
@@ -134,11 +131,9 @@ def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Pa
 
 
 def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
-    """Return the sets that each group of devices that agree can give now, single devices where they have to differ.
+    """Count the device sets that each attribute group can supply, as an array of shape (nodes of `part`, groups).
 
-    Returns
-    -------
-    ndarray of int32, shape (nodes of `part`, J)
+    Under a distinct constraint, single devices are counted instead of sets.
     """
     assert pod.groups is not None
     rule, shape = pod.groups.rule, snapshot.topology.shape[part]
@@ -160,7 +155,7 @@ def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
 
 
 def spelled(pod: demands.Demand) -> str:
-    """Say which sets of devices a pod's constraints ask for."""
+    """Describe the pod's device constraints for a message, such as "sets of devices that agree in numa"."""
     rules = pod.request.device_constraints
     verb = "differ" if rules[0].distinct else "agree"
     return f"sets of devices that {verb} in {' and '.join(rule.attribute for rule in rules)}"

@@ -22,22 +22,22 @@ NO_LEVEL = -1
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """The topology constraints of one role as level indices; -1 (or 0 for the fleet's root) if there is none.
+    """One role's topology constraints as level indices. An absent constraint is -1, or 0 (the root) for `required`.
 
     Attributes
     ----------
     required : int
-        All pods share one domain of this level or of a finer one; 0 allows any domain.
+        All pods must share one domain of this level or a finer one.
     preferred : int
-        Only orders candidates, and only for rules that know the word.
+        Only affects the order of candidates, and only under rules that support a preferred level.
     segment : int
-        Level that each `segment_size` consecutive ranks must share.
+        The level at which each run of `segment_size` consecutive ranks must share a domain.
     inner : tuple of (int, int)
-        Smaller segments in these, each with level and size; a size divides the one before it.
+        The level and size of nested, smaller segments. Each size divides the previous one.
     spread : int
-        Level in whose domains at most `max_pods` pods of the role may be.
+        Each domain of this level may have at most `max_pods` pods of the role.
     caps : tuple of (int, int)
-        More such levels, each with its most pods.
+        Further such limits, each as level and maximum number of pods.
     """
 
     required: int = 0
@@ -51,13 +51,13 @@ class Bounds:
 
     @property
     def levels(self) -> tuple[int, ...]:
-        """Return the levels of which every pod's node needs a domain."""
+        """Return the levels of all hard constraints. A node is usable only if it has a domain at each of them."""
         more = [level for level, _ in (*self.caps, *self.inner)]
         return tuple(level for level in (self.required, self.segment, self.spread, *more) if level > 0)
 
     @property
     def spreads(self) -> tuple[tuple[int, int], ...]:
-        """Return every level whose domains take a limited number of pods, with that number."""
+        """Return ``(level, maximum pods per domain)`` for the spread constraint and every cap."""
         return self.caps if self.spread == NO_LEVEL else ((self.spread, self.max_pods), *self.caps)
 
     @property
@@ -66,16 +66,16 @@ class Bounds:
         return ((self.segment, self.segment_size), *self.inner)
 
     def unit(self, level: int) -> int:
-        """Return the size of the largest segments that a domain of a level holds whole, 1 for none."""
+        """Return the size of the largest segment that cannot be split across domains of `level`, or 1 if there is none."""
         return max((size for own, size in self.segments if own >= level), default=1)
 
     def with_segments(self, segments: Sequence[tuple[int, int]]) -> "Bounds":
-        """Return the same with other segments, given as `segments` returns them, or () for none."""
+        """Return a copy with the given ``(level, size)`` segments, largest first. An empty sequence removes them."""
         (level, size), *inner = segments or ((NO_LEVEL, 1),)
         return replace(self, segment=level, segment_size=size, inner=tuple(inner))
 
     def without_spreads(self) -> "Bounds":
-        """Return the same without any limit of pods in a domain."""
+        """Return a copy without any limit on the pods per domain."""
         return replace(self, spread=NO_LEVEL, max_pods=node_capacity.UNLIMITED, caps=())
 
 
@@ -110,7 +110,7 @@ def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, rol
 
 
 def shared(fabric_tree: trees.CompiledTree, group: Sequence[gangs.Role]) -> gangs.TopologyConstraint:
-    """Return what holds for the roles of a group as a whole: the constraint of the role with the coarsest required level."""
+    """Return the topology constraint of a group of roles, which is that of the role with the coarsest required level."""
     return min((role.constraint for role in group), key=lambda own: fabric_tree.level_index(own.required) or 0)
 
 
@@ -139,18 +139,18 @@ class Capacity:
 
 
 def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Ints, limit: Bounds) -> Capacity:
-    """Sum the pods per node over every domain, under spread limits and segments.
+    """Compute how many pods of a role fit in every domain, applying spread limits and segments to per-node counts.
 
     Parameters
     ----------
     counts : ndarray of int32, shape (N,)
-        What `node_capacity.pods_that_fit` says, or 0 outside the nodes that are considered.
+        The result of `node_capacity.pods_that_fit`, with 0 for nodes that are not considered.
 
     Notes
     -----
-    Constraints are applied from the finest level to the coarsest: a spread limit caps the domains of its level and
-    below, a segment rounds those of its level down to whole segments; the domains above then sum what is left. Both are
-    exact because domains nest, and segments too. Without constraints it is one prefix sum.
+    Constraints apply from the finest level to the coarsest. A spread limit caps the domains at and below its level, a
+    segment rounds those of its level down to whole segments, and higher domains sum the results. This is exact because
+    both domains and segments nest. Without constraints it is one prefix sum.
     """
     pods = _only_within(fabric_tree, counts.astype(np.int64), limit)
     before = np.zeros(len(pods) + 1, dtype=np.int64)
@@ -175,7 +175,7 @@ def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Int
 
 
 def _only_within(fabric_tree: trees.CompiledTree, pods: Ints, limit: Bounds) -> Ints:
-    """Empty the nodes whose branch leaves out a level that a constraint names."""
+    """Set `pods` to 0, in place, for the nodes that have no domain at a constrained level."""
     for level in limit.levels:
         above = fabric_tree.ancestor[level]
         if above.min(initial=0) < 0:
@@ -184,7 +184,7 @@ def _only_within(fabric_tree: trees.CompiledTree, pods: Ints, limit: Bounds) -> 
 
 
 def _sum_upwards(fabric_tree: trees.CompiledTree, room: Ints, level: int) -> None:
-    """Replace the room of all domains above a level by the sum over their domains of that level."""
+    """Recompute, in place, the capacity of each domain above `level` as the sum of its descendants at that level."""
     prefix = np.zeros(len(room) + 1, dtype=np.int64)
     np.cumsum(np.where(fabric_tree.level == level, room, 0), out=prefix[1:])
     above = np.flatnonzero(fabric_tree.level < level)
@@ -209,13 +209,9 @@ def tightest(fabric_tree: trees.CompiledTree, held: Capacity, need: int, within:
 
 
 def largest(fabric_tree: trees.CompiledTree, held: Capacity, within: int = 0) -> tuple[int, int]:
-    """Return the domain at the required level that holds most, and how much; the first of equals.
+    """Return the vertex and pod capacity of the domain at the required level that fits the most pods.
 
-    Returns
-    -------
-    vertex : int
-        -1 when the fabric has no domain of that level at all.
-    pods : int
+    Ties go to the first domain. The vertex is -1 if the level has no domain.
     """
     end = int(fabric_tree.end[within])
     level = fabric_tree.level[within:end]
@@ -254,7 +250,7 @@ class Family:
 
 @lru_cache(maxsize=8)
 def family(fabric_tree: trees.CompiledTree) -> Family:
-    """Return children and orders of a tree, computed once per tree."""
+    """Return the child lists and the alphabetical ranks of a tree's domains, cached per tree."""
     names = fabric_tree.names
     size = fabric_tree.end - np.arange(len(names))
     by_parent = np.argsort(fabric_tree.parent, kind="stable")[1:]

@@ -1,6 +1,6 @@
-"""How many gangs have to leave at least, one after the other, before a role that lacks room can have it.
+"""Computes a lower bound on how many running gangs must finish, in a given order, before a role fits.
 
-Only the GPUs on their nodes are counted, which costs a microsecond a pod. Whether that is enough, the engine has to say.
+Only GPUs are counted, which takes a microsecond per pod. The engine must confirm that the role really fits.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,16 +17,16 @@ def least(
     need: int,
     leaving: Iterable[Sequence[snapshots.Grant]],
 ) -> int:
-    """Return a number of gangs without the last of which `need` pods certainly don't fit; at least 1.
+    """Return a lower bound, at least 1, on how many gangs of `leaving` must finish before `need` pods fit in a domain.
 
-    Wherever so many fit now, others like them come first.
+    Capacity that already fits `need` pods is assumed to go to identical gangs ahead of this one.
 
     Parameters
     ----------
     held : Capacity
-        What there is room for now, by the required level alone.
+        The current capacity, considering only the required level.
     leaving : iterable of sequence of Grant
-        What each gang gives back, in the order in which they leave. Where all of them are too few, they are the answer.
+        The grants of each gang, in the order in which they are freed. If all are not enough, their number is returned.
     """
     if pod.kind is not requests.RequestKind.WHOLE:
         return 1

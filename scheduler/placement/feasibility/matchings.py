@@ -1,21 +1,21 @@
-"""Which GPU of a node serves which wish of which pod, where a pod's GPUs differ from each other but pods may share them."""
+"""Matches pods' GPU requests to a node's GPUs. One pod's GPUs must be distinct, but different pods may share a GPU."""
 
 from collections import deque
 from collections.abc import Sequence
 
 Seat = tuple[int, int]
-"""A pod, and one of its wishes."""
+"""The index of a pod and the index of one of its GPU requests."""
 
 
 def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> list[list[int]] | None:
-    """Return for each of some equal pods the GPU of each wish; None only if there is no way.
+    """Return, for each of `pods` identical pods, the GPU assigned to each request, or None if no assignment exists.
 
     Parameters
     ----------
     wishes : sequence of sequence of int
-        For each GPU that a pod needs those that suit, best first.
+        For each GPU that a pod needs, the acceptable GPUs, best first.
     places : sequence of int
-        How many pods each GPU has room for.
+        How many more pods each GPU can take.
 
     Examples
     --------
@@ -30,7 +30,10 @@ def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> 
 
 
 def _seat(new: Seat, wishes: Sequence[Sequence[int]], places: Sequence[int], seated: list[dict[int, int]]) -> bool:
-    """Give one more wish a GPU, for which as few others as possible move on; `seated` has each GPU's wish by pod."""
+    """Assign a GPU to the request `new` along a shortest augmenting path, and return whether that succeeded.
+
+    For each GPU, `seated` maps the pods that use it to their request. It is updated in place.
+    """
     yields: dict[Seat, tuple[int, Seat]] = {}
     queue = deque([new])
     while queue:

@@ -1,6 +1,6 @@
-"""How many pods of one request fit on every node, and which resource is the tightest.
+"""Counts how many identical pods fit on each node, and which resource limits them.
 
-Nothing here chooses: these are the counts from which infeasibility is proved and capacities of domains are summed.
+This module makes no choices. Its counts prove infeasibility and add up to the capacities of domains.
 """
 
 from collections.abc import Callable, Iterator
@@ -21,21 +21,20 @@ ALL = device_capacity.ALL
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Limit:
-    """What one resource alone allows.
+    """How many pods one resource, considered alone, allows on each node.
 
     Attributes
     ----------
     reason : Reason
-        What a rejection says when this resource is the one that blocks.
+        The reason code of a rejection caused by this resource.
     unit : str
-        Unit of `free`, for people: ``"GPUs"``, ``"milli-CPU"``, ...
+        The readable unit of `free`, such as ``"GPUs"`` or ``"milli-CPU"``.
     each : int
-        Units that one pod needs.
+        The units that one pod needs.
     free : ndarray of int64, shape (N,)
-        Units free on every node that a pod of this request may use at all.
+        The free units on each node that the pod may use.
     pods : ndarray of int32, shape (N,)
-        Pods that this resource alone allows on every node; at most ``free // each``, less where free units are too
-        scattered for a pod.
+        The pods allowed on each node. This is less than ``free // each`` if the free units are fragmented.
     """
 
     reason: reasons.Reason
@@ -90,17 +89,15 @@ def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0
 def pods_at_most(
     snapshot: snapshots.Snapshot, pod: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
 ) -> Counts:
-    """Return a bound of the pods that every node can take, whichever of their alternatives they get."""
+    """Return an upper bound on the pods that fit on each node, by summing over the request and its alternatives."""
     first, *others = (pods_that_fit(snapshot, compiled(way)) for way in (pod, *pod.alternatives))
     return sum(others, first)
 
 
 def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]:
-    """Yield what every resource that the pod asks for allows on its own, GPUs first.
+    """Yield a `Limit` for each requested resource, GPUs first, with the pods per node that this resource alone allows.
 
-    Notes
-    -----
-    `pods_that_fit` is the minimum of their `pods`. A rejection is explained from these, and only when it is needed.
+    `pods_that_fit` equals the minimum of their `pods`. The limits are computed only to explain a rejection.
     """
     up = snapshot.up
     if pod.kind is not requests.RequestKind.CPU:
@@ -127,7 +124,7 @@ def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]
 
 
 def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[np.int64]:
-    """Return the free units of what the pod takes from GPUs: GPUs, milli-shares or partitions."""
+    """Return each node's free GPU capacity in the unit of the request: whole GPUs, milli-GPUs or MIG partitions."""
     match pod.kind:
         case requests.RequestKind.WHOLE:
             return np.asarray(np.bitwise_count(snapshot.free_mask & pod.eligible), dtype=np.int64)
@@ -155,12 +152,12 @@ def _reason(pod: demands.Demand) -> reasons.Reason:
 
 
 def _accelerators(snapshot: snapshots.Snapshot, kind: str) -> NDArray[np.int64]:
-    """Return the free accelerators of a kind; all zero if the fleet has none."""
+    """Return each node's number of free accelerators of a kind, or zeros if the cluster has none."""
     free = snapshot.accelerators_free.get(kind)
     return np.zeros(len(snapshot.up), dtype=np.int64) if free is None else free
 
 
 @lru_cache(maxsize=4)
 def empty_fleet(fleet: topologies.Topology) -> snapshots.Snapshot:
-    """Return the snapshot of a fleet in which everything is free and up; it is shared, so take nothing from it."""
+    """Return a cached snapshot of the empty cluster. It is shared, so callers must not modify it."""
     return snapshots.empty(fleet)

@@ -1,6 +1,6 @@
-"""MIG placements as tables over the memory slices in use: how many instances still fit, and what a GPU is still worth.
+"""Lookup tables for MIG placement: how many instances still fit on a GPU, and how useful its free slices are.
 
-A GPU's state is its mask of used slices, nine bits with the media engine, so every question is a table of 512 entries.
+A GPU's state is its mask of used slices. That has nine bits including the media engine, so each table has 512 entries.
 """
 
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from scheduler.model import devices
 from scheduler.snapshot import demands, shapes, snapshots
 
 STATES = devices.MEDIA_BIT << 1
-"""Masks of used slices: eight memory slices and the media engine."""
+"""The number of possible masks of used slices: eight memory slices and the media engine."""
 
 
 @lru_cache(maxsize=512)
@@ -40,7 +40,7 @@ def room(placements: tuple[int, ...]) -> NDArray[np.int32]:
 
 @lru_cache(maxsize=512)
 def room_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
-    """Return `room` of each GPU of a node shape, shape (width, 512); 0 for those without the profile."""
+    """Return how many instances still fit, by GPU and used slices, shape (width, 512). GPUs without the profile have 0."""
     tables = np.zeros((width, STATES), dtype=np.int32)
     for among, placements in layouts:
         tables[[gpu for gpu in range(width) if among >> gpu & 1]] = room(placements)
@@ -49,7 +49,7 @@ def room_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
 
 def room_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
     """Return how many instances still fit on each GPU of some nodes, given their shapes (n,) and used slices (n, G)."""
-    if all(len(layouts) < 2 for layouts in pod.layouts):  # as in most fleets; one table for each shape is quicker
+    if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per shape is faster.
         return np.asarray(np.stack([room(placements) for placements in pod.partitions])[shape[:, None], used])
     width = used.shape[1]
     tables = np.stack([room_by_gpu(layouts, width) for layouts in pod.layouts])
@@ -58,13 +58,10 @@ def room_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.
 
 @lru_cache(maxsize=64)
 def worth(model: devices.GpuModel) -> NDArray[np.int32]:
-    """Return what a GPU can still offer, for every mask of used slices.
+    """Score the remaining MIG capacity of a GPU for each of the 512 masks of used slices.
 
-    Returns
-    -------
-    ndarray of int32, shape (512,)
-        Over all profiles, the instances that still fit times their memory slices. A full-size profile counts as much
-        as all the small ones, so spoiling the last place of a large one costs most.
+    The score sums, over all profiles, the instances that still fit times their memory slices. A full-size profile
+    counts as much as a GPU full of small ones, so blocking the last position of a large profile costs most.
     """
     total = np.zeros(STATES, dtype=np.int32)
     for profile in model.mig:
@@ -75,29 +72,29 @@ def worth(model: devices.GpuModel) -> NDArray[np.int32]:
 
 @lru_cache(maxsize=512)
 def worths(shape: shapes.NodeShape) -> tuple[tuple[int, ...], ...]:
-    """Return `worth` of every GPU of a node shape, as plain numbers."""
+    """Return the `worth` table of each GPU of a node shape, as tuples of Python integers."""
     return tuple(tuple(worth(gpu.model).tolist()) for gpu in shape.machine.gpus)
 
 
 def choose(
     shape: shapes.NodeShape, used: Sequence[int], usable: int, placements: tuple[int, ...]
 ) -> tuple[int, int] | None:
-    """Return ``(GPU, slice mask)`` of the place for one instance that keeps the most valuable shapes alive.
+    """Return the ``(GPU, slice mask)`` for one MIG instance that fragments the node least, or None if none fits.
 
     Parameters
     ----------
     used : sequence of int
-        Used slices of every GPU of the node.
+        The used slices of each GPU of the node.
     usable : int
-        Mask of the GPUs that may carry the instance.
+        The mask of the GPUs that may carry the instance.
     placements : tuple of int
-        Slice masks at which it may be put, in order of preference.
+        The profile's possible slice masks, in order of preference.
 
     Notes
     -----
-    The order: a GPU that is partitioned already before one that would have to be cut; the least loss of `worth`; the
-    lowest GPU; the first placement. Places that would spoil a second instance of the same profile are left out, so
-    that as many can be placed one after the other as `room` promises.
+    The criteria, in order, are an already partitioned GPU, the least loss of `worth`, the lowest GPU, and the first
+    placement. Positions that would block a further instance of the same profile are skipped, so repeated calls place as
+    many instances as `room` counts.
     """
     mine = room(placements)
     keys = [
@@ -114,7 +111,7 @@ def choose(
 
 
 def cost(shape: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]) -> tuple[bool, int, int]:
-    """Return the order of `choose` for a place, ``(GPU, slice mask)``."""
+    """Return the sort key by which `choose` ranks a ``(GPU, slice mask)`` position. Lower is better."""
     gpu, mask = place
     table = worths(shape)[gpu]
     return not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu

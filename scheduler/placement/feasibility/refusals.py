@@ -1,4 +1,4 @@
-"""Why a gang does not fit: the true blocking constraint, the nearest domain, and what is missing there."""
+"""Explains why a gang does not fit: the blocking constraint, the domain closest to fitting, and its shortfall."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -17,7 +17,7 @@ ALL_ROLES = Cause.of("Roles", roles=())
 
 
 def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]) -> reasons.Rejection:
-    """Return the refusal of a gang that names a level, in some fields, which the fabric does not have."""
+    """Return the permanent rejection of a gang whose `fields` refer to a topology level that the cluster lacks."""
     cause = Cause.of("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
     return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
 
@@ -25,29 +25,28 @@ def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: S
 def refuse(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
 ) -> reasons.Rejection:
-    """Return the refusal of a gang for which the engine found no placement.
+    """Diagnose why the engine found no placement for a gang, and return the rejection.
 
     Parameters
     ----------
     wanted : sequence of Demand
         One per role.
     within : int
-        Vertex of the domain to which the search was confined.
+        The vertex of the domain that was searched.
 
     Notes
     -----
-    Permanent when not even the empty fleet holds the gang; that answer is kept by gang and topology, so that it costs
-    microseconds when the gang comes again. The reason is the first that applies:
+    The rejection is permanent if the gang does not fit even the empty cluster. That result is cached by gang and
+    topology. The reason is the first that applies:
 
-    1. no GPU of the fleet suits the pod: `NO_SUCH_DEVICE`; no node with such GPUs has what the pod's selector or
-       affinity asks for: `NO_SUCH_NODE`; all that have are tainted otherwise than it tolerates: `TAINTS`, which is never
-       permanent, since taints come and go;
-    2. the fleet has too few pods' worth of one resource, or of several together: that resource (`SHAPE` for GPUs that
-       are free but scattered over nodes; `TOO_LARGE` when it is the empty fleet that has too few);
-    3. no domain of the required level has: `DOMAIN`;
-    4. segments, or the spread limit, reduce what fits below the count: `SEGMENT`, `SPREAD`;
-    5. several roles fit one by one but not in sum: what equal pods of them lack, or the resource whose sum is too large;
-    6. nothing above: `SEARCH_LIMIT`, the only refusal that is no proof.
+    1. `NO_SUCH_DEVICE` if no GPU matches the pod, `NO_SUCH_NODE` if no node with such GPUs matches its selector or
+       affinity, or `TAINTS` if all those nodes have untolerated taints. Taints change, so `TAINTS` is never permanent.
+    2. The resource of which the cluster has too little, alone or in combination. It is `SHAPE` if enough GPUs are free
+       but scattered over nodes, and `TOO_LARGE` if even the empty cluster has too little.
+    3. `DOMAIN` if no domain of the required level has enough.
+    4. `SEGMENT` or `SPREAD` if that constraint reduces the capacity below the pod count.
+    5. If the roles fit separately but not together, the shortage of their identical pods or of their total resources.
+    6. `SEARCH_LIMIT`, the only reason that does not prove infeasibility.
     """
     impossible = never(snapshot.topology, gang)
     if impossible is not None:
@@ -59,7 +58,7 @@ def refuse(
 
 
 def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
-    """Return the permanent refusal of a gang that the empty fleet provably can't hold, None for every other."""
+    """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
     anonymous = replace(gang, name="", tenant="", priority=0, expected_s=0.0, decision_id="", template="")
     if admissions.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):
         anonymous = lasting(anonymous)
@@ -72,14 +71,14 @@ def _passes(nodes: node_admission.Admission) -> bool:
 
 
 def lasting(gang: gangs.Gang) -> gangs.Gang:
-    """Return a gang for which nothing counts that comes and goes: no taint, no closed domain and no other pod."""
+    """Return a copy of the gang that ignores transient node constraints: taints, excluded domains and inter-pod rules."""
     return gangs.with_nodes(gang, lambda nodes: nodes.lasting)
 
 
 def sums(
     snapshot: snapshots.Snapshot, wanted: Sequence[demands.Demand], counts: Sequence[int]
 ) -> Iterator[tuple[reasons.Reason, str, Ints, int]]:
-    """Yield what several roles need in sum: reason, unit, units free in every domain, units needed."""
+    """Yield ``(reason, unit, free amount per domain, total needed by all roles)`` for GPUs, CPU, memory and pod slots."""
     whole = [pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in wanted]
     tree, up = snapshot.topology.tree, snapshot.up
     per_pod = (
@@ -95,7 +94,7 @@ def sums(
 
 
 def smallest(gang: gangs.Gang) -> list[int]:
-    """Return the pods per role of the smallest part of a gang that may start: whole segments, at least the minimum."""
+    """Return the pod count of each role at the gang's minimum size, rounded up to whole segments."""
     counts: list[int] = []
     left = gang.minimum
     for role in gang.roles:
@@ -106,7 +105,7 @@ def smallest(gang: gangs.Gang) -> list[int]:
 
 
 def parts(gang: gangs.Gang) -> Iterator[list[int]]:
-    """Yield the parts of a gang that keep the front of the rank order, in whole segments, smallest first."""
+    """Yield the pod counts per role of every prefix of the gang's ranks, in whole segments, smallest first."""
     counts = [0] * len(gang.roles)
     for row, role in enumerate(gang.roles):
         step = role.segment.size if role.segment else 1
@@ -117,7 +116,7 @@ def parts(gang: gangs.Gang) -> Iterator[list[int]]:
 
 @fleet_caches.per_fleet(4096)
 def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
-    """Return what keeps a gang out of the empty fleet, None when nothing provably does."""
+    """Return why the gang does not fit the empty cluster, or None if counts do not rule it out."""
     wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
     block = _block(node_capacity.empty_fleet(fleet), gang, wanted)
     if block and not block.level and block.reason in reasons.SCARCE and block.resource != "pods":
@@ -128,7 +127,7 @@ def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | 
 def _block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
 ) -> reasons.Rejection | None:
-    """Return what blocks a gang on a snapshot, None if counts alone do not show it."""
+    """Return why the gang's minimum size does not fit the snapshot, or None if counts do not rule it out."""
     counts = smallest(gang)
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
         if not count:
@@ -156,14 +155,14 @@ def _block(
 
 
 def _is_worse(block: reasons.Rejection, other: reasons.Rejection) -> bool:
-    """Return whether more is missing of the same in the same place."""
+    """Return whether `block` reports a larger shortfall than `other`, of the same resource in the same domain."""
     return block.missing > other.missing and replace(block, missing=other.missing, causes=other.causes) == other
 
 
 def _common_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> reasons.Rejection | None:
-    """Return what keeps all roles out of one domain together that have room there one by one."""
+    """Return why the roles do not fit in one domain together, or None if counts do not rule that out."""
     alike, summed = (block(snapshot, gang, wanted, counts, within) for block in (_alike_block, _sum_block))
     return summed if alike is None or (summed and _is_worse(summed, alike)) else alike
 
@@ -171,7 +170,7 @@ def _common_block(
 def _alike_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> reasons.Rejection | None:
-    """Return what keeps the pods out together of roles that ask for the same, and for no domain of their own."""
+    """Merge the unconstrained roles with identical requests, and return a rejection if their combined pods do not fit."""
     together: dict[gangs.Role, tuple[demands.Demand, int]] = {}
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
         unnamed = gangs.Role("", 1, role.request)
@@ -193,16 +192,16 @@ def role_block(
     within: int = 0,
     before: Ints | None = None,
 ) -> reasons.Rejection | None:
-    """Return what keeps `need` pods of one role out of a domain, None when they fit.
+    """Return why `need` pods of one role do not fit in the domain `within`, or None if they do.
 
     Parameters
     ----------
     before : ndarray of int64, shape (N,), optional
-        Pods like them that go first to each node, where they have room.
+        For each node, the number of identical pods that are placed there first.
 
     Notes
     -----
-    Exact in both directions: the role has a placement by itself if and only if this is None.
+    The result is exact: the role on its own has a placement if and only if this returns None.
     """
     fabric_tree = snapshot.topology.tree
     counts = node_capacity.pods_that_fit(snapshot, pod) * short_resources.inside(snapshot, within)
@@ -226,9 +225,10 @@ def role_block(
 def _topology_reason(
     snapshot: snapshots.Snapshot, counts: node_capacity.Counts, limit: domain_capacity.Bounds, need: int
 ) -> reasons.Reason:
-    """Return which topology constraint blocks where the fleet as a whole has room: the first that does without the next.
+    """Return which topology constraint blocks a role for which the cluster has enough total capacity.
 
-    The order is domain, segment, spread.
+    The required domain, the segments and the spread limit are added in that order, and the first that blocks is
+    returned.
     """
     fabric_tree = snapshot.topology.tree
 
@@ -248,7 +248,7 @@ def _topology_reason(
 def _sum_block(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> reasons.Rejection | None:
-    """Return the resource of which no domain of the gang's required level has enough for all roles together."""
+    """Return a rejection if no domain of the required level has enough of some resource for all roles together."""
     fabric_tree = snapshot.topology.tree
     end, top = int(fabric_tree.end[within]), int(fabric_tree.level[within])
     level = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0

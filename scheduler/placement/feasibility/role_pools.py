@@ -1,4 +1,4 @@
-"""What several roles lack together on the nodes that they may use, where each of them fits by itself."""
+"""Detects roles that each fit on their own, but together exceed the capacity of the nodes that they may use."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -17,7 +17,7 @@ Gpus = NDArray[np.uint32]
 
 
 def never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
-    """Return the permanent refusal of roles that are too many for the nodes that they may use, even if these are empty."""
+    """Return a permanent rejection if the roles together exceed their eligible nodes even when those are empty."""
     if gang.size < 2 or not (len(gang.roles) > 1 or gang.roles[0].request.alternatives):
         return None
     asks = gangs.Gang("", gang.roles, constraint=gang.constraint, min_member=gang.min_member)
@@ -33,7 +33,7 @@ def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | 
 
 
 def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]) -> demands.Demand:
-    """Return what a pod needs at least, and all GPUs that it may get, whichever of its alternatives it takes; for `short`."""
+    """Merge a request's alternatives into a lower bound for `short`: the smallest amounts, and all eligible GPUs."""
     each = [compiled(pod) for pod in (request, *request.alternatives)]
     return replace(
         each[0],
@@ -47,11 +47,10 @@ def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest]
 def short(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
 ) -> reasons.Rejection | None:
-    """Return what the roles of a gang provably lack, None if no sum shows it; `within` is the only domain for it.
+    """Return a rejection if the roles' total needs exceed a pool of nodes that they are limited to, otherwise None.
 
-    Notes
-    -----
-    A pool is the GPUs that suit one role, or any role. The roles that can use nothing outside a pool have to fit into it.
+    A pool consists of the GPUs eligible for one role, or for any role. All roles that can use nothing outside a pool
+    must fit into it together. If `within` is given, only that domain is considered.
     """
     tree, level = snapshot.topology.tree, gang.constraint.required
     domains = np.array([within]) if within else tree.domains_at(tree.level_index(level) or 0)
@@ -75,7 +74,7 @@ def short(
 def _sums(
     snapshot: snapshots.Snapshot, pool: Gpus, pods: Sequence[tuple[demands.Demand, int]]
 ) -> Iterator[tuple[reasons.Reason, str, NDArray[np.integer], int]]:
-    """Yield what so many pods of each kind need in sum: reason, unit, units free on every node, units needed."""
+    """Yield ``(reason, unit, free amount per node, total needed)`` for each resource of the ``(demand, count)`` pairs."""
     whole = [(pod.gpus, count) for pod, count in pods if pod.kind is requests.RequestKind.WHOLE and pod.gpus]
     free = np.bitwise_count(snapshot.free_mask & pool).astype(np.int64)
     yield reasons.Reason.GPUS, "GPUs", free, sum(gpus * count for gpus, count in whole)

@@ -1,4 +1,4 @@
-"""Which resource keeps a role out where the nodes as a whole have room for too few pods, and what is missing of it."""
+"""Finds the limiting resource and its shortfall when all nodes together fit too few pods of a role."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -24,22 +24,22 @@ def short(
     within: int,
     before: NDArray[np.int64] | None = None,
 ) -> reasons.Rejection:
-    """Return the resource that blocks, without the level.
+    """Return a rejection that names the limiting resource and its shortfall. The caller fills in the level.
 
     Parameters
     ----------
     need : int
-        Pods, for which all of the domain `within` has too little room.
+        The number of pods, which exceeds the capacity of the domain `within`.
     domain : int
-        The domain in it that comes nearest, -1 for none.
+        The domain inside it that is closest to fitting, or -1.
     before : ndarray of int64, shape (N,), optional
-        Pods like them that go first to each node.
+        For each node, the number of identical pods that are placed there first.
 
     Notes
     -----
-    What a single pod needs more of than any node has. Else the resource that alone allows too few pods; if each alone allows
-    enough, the one with which most pods would fit if all of it were free. GPUs are counted over the domain. Of any other
-    resource that pods hold, the node is named that lacks least for one more pod.
+    The first choice is a resource of which one pod needs more than any node has. Next is a resource that on its own
+    allows too few pods, and last the resource whose freeing would let the most pods fit. A GPU shortfall is counted
+    over the domain. For other resources in use, the rejection names the node that is closest to fitting one more pod.
     """
     tree = snapshot.topology.tree
     free_limits = _limits(snapshot, pod, within)
@@ -77,7 +77,7 @@ def short(
 
 
 def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> Iterator[node_capacity.Limit]:
-    """Yield each resource with which some pods that do not fit now would fit, if all of it were free."""
+    """Yield each resource that, if entirely freed, would let `need` pods fit. Yield nothing if they already fit."""
     now = list(node_capacity.limits(snapshot, pod))
     if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
         return
@@ -92,7 +92,7 @@ def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> It
 
 
 def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
-    """Return why no pod fits although enough is free in all."""
+    """Return the cause for a pod that fits on no node because the free GPU capacity is fragmented."""
     is_share = pod.kind is requests.RequestKind.SHARE
     if pod.parts and pod.gpus > 1:
         return Cause.of("ScatteredParts", gpus=pod.gpus, milli=pod.gpu_milli * is_share)
@@ -102,7 +102,7 @@ def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
 
 
 def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
-    """Return the resource of which one pod asks for more than the largest node has, None if there is none."""
+    """Return a rejection if one pod requests more of a resource than the largest node has, otherwise None."""
     for limit in empty:
         node = int(limit.free.argmax())
         most = int(limit.free[node])
@@ -123,7 +123,7 @@ def inside(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np.int32]:
 
 
 def _limits(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> Limits:
-    """Return what every resource alone allows on the nodes of a domain."""
+    """Return the pod's per-resource limits, with zeros for the nodes outside `domain`."""
     every = node_capacity.limits(snapshot, pod)
     if not domain:
         return list(every)
@@ -132,7 +132,10 @@ def _limits(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> L
 
 
 def _best_to_free(now: Limits, empty: Limits) -> int:
-    """Return the resource with which most pods would fit if all of it were free, else without it; the first of equals."""
+    """Return the index of the resource whose freeing would let the most pods fit.
+
+    Ties go to the resource that would allow the most pods if it were unlimited, then to the first.
+    """
     totals = []
     for row, limit in enumerate(empty):
         others = np.minimum.reduce([other.pods for i, other in enumerate(now) if i != row])
@@ -144,7 +147,10 @@ def _best_to_free(now: Limits, empty: Limits) -> int:
 def _short_node(
     snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: int, domain: int
 ) -> reasons.Rejection | None:
-    """Return what the node lacks that lacks least of a resource for one more pod; None if pods hold nothing that counts."""
+    """Return a rejection naming the node with the smallest shortfall of resource `row` for one more pod.
+
+    Return None if freeing that resource would help on no node of the domain.
+    """
     limit = now[row]
     others = [other.pods for i, other in enumerate(now) if i != row]
     could = np.minimum.reduce([empty[row].pods, *others]) * inside(snapshot, domain)

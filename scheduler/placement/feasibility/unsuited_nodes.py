@@ -1,4 +1,4 @@
-"""Why nodes do not suit a pod whatever is free on them: their devices, their labels, their taints."""
+"""Explains why nodes are ineligible for a pod regardless of free capacity: their devices, labels or taints."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -11,11 +11,14 @@ from scheduler.model.causes import Cause, Source
 from scheduler.snapshot import admissions, demands, topologies, trees
 
 NAMED = 3
-"""Nodes or domains that a message names; a cause has one more, which shows that there are others."""
+"""How many nodes or domains a message lists. A cause carries one extra name to indicate that there are more."""
 
 
 def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: int) -> reasons.Rejection:
-    """Return what keeps a pod off every node of the fleet: the first of devices, labels and taints that leaves none."""
+    """Return the rejection for a pod with no eligible node, blaming the first filter that eliminates them all.
+
+    The filters are devices, labels, taints and transient exclusions, in that order.
+    """
     suits = _suits(fleet, pod)
     if not suits.any():
         return reasons.Rejection(
@@ -42,14 +45,15 @@ def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: i
 
 
 def exclusions(fleet: topologies.Topology, pod: demands.Demand) -> Iterator[Cause]:
-    """Yield how many nodes a pod's selector leaves, and which taints and rules keep it off some of them."""
+    """Yield causes that describe which nodes the pod's selector, untolerated taints and other rules eliminate."""
     if pod.admitted is None:
         return
     suits = _suits(fleet, pod)
     chosen = suits & pod.admitted.selected
     able, tainted = chosen & pod.admitted.tolerated, chosen & ~pod.admitted.tolerated
     if (count := int(chosen.sum())) < (total := int(suits.sum())):
-        bare = np.flatnonzero(pod.admitted.selected & ~suits).tolist() if pod.gpus else []  # its driver may not run yet
+        # The driver may not be running on these nodes yet.
+        bare = np.flatnonzero(pod.admitted.selected & ~suits).tolist() if pod.gpus else []
         yield Cause.of("Selected", count=count, total=total, gpus=bool(bare), nodes=pod.request.nodes.written)
         if bare:
             names = tuple(fleet.nodes[row].name for row in bare[: NAMED + 1])
@@ -62,7 +66,7 @@ def exclusions(fleet: topologies.Topology, pod: demands.Demand) -> Iterator[Caus
 
 
 def balances(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> Iterable[Cause]:
-    """Return the rules by which other pods can have excluded domains for a pod of a gang."""
+    """Return a cause for each of the gang's hard spread rules at a level where the pod has excluded domains."""
     vertices = trees.vertices(tree)
     levels = {int(tree.level[vertices[name]]) for name in pod.request.nodes.closed if name in vertices}
     return dict.fromkeys(
@@ -73,7 +77,7 @@ def balances(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) ->
 def _excluded(
     fleet: topologies.Topology, pod: demands.Demand, able: admissions.Mask
 ) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
-    """Return the domains of some nodes that are excluded for a pod, and the rules that exclude others."""
+    """Return the pod's excluded domains that contain nodes of `able`, and a cause for each transient requirement."""
     vertices, first, last = trees.vertices(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
     there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
     passing = [each for each in pod.request.nodes.selector if each.passing]
@@ -83,7 +87,7 @@ def _excluded(
 
 
 def _of_requirement(fleet: topologies.Topology, rule: node_admission.Requirement, able: admissions.Mask) -> Cause:
-    """Return a rule that excludes nodes, with the first of some nodes that it names."""
+    """Return the cause for a requirement that excludes nodes, listing the first few nodes of `able` that it names."""
     if rule.source is Source.TOPOLOGY_SPREAD and not rule.field:
         return Cause.of("SpreadFull", rule.source, words=rule.passing, names=rule.values[: NAMED + 1], label=rule.key)
     named = rule.values if rule.field and rule.operator == "NotIn" else ()
@@ -94,13 +98,14 @@ def _of_requirement(fleet: topologies.Topology, rule: node_admission.Requirement
 def _of_balance(rule: gangs.Balance) -> Cause:
     if rule.source is Source.LOCAL_DISKS:
         return Cause.of("DisksTaken", rule.source, disks=rule.group)
-    if rule.skew and not rule.most:  # with both it is the limit that a pin adds to a spread, maybe over another level
+    # A rule with both is the limit that pinning adds to a spread constraint, possibly at another level.
+    if rule.skew and not rule.most:
         return Cause.of("Spread", Source.TOPOLOGY_SPREAD, label=rule.level)
     return Cause.of("PodsPerDomain", label=rule.level, most=rule.most)
 
 
 def _suits(fleet: topologies.Topology, pod: demands.Demand) -> admissions.Mask:
-    """Return the nodes whose devices suit a pod."""
+    """Return a mask of the nodes with devices that match the pod, ignoring its node constraints."""
     anywhere = demands.compile_demand(fleet, replace(pod.request, nodes=node_admission.EVERYWHERE))
     return np.asarray(anywhere.eligible > 0)
 
@@ -117,6 +122,6 @@ def _taints(
 
 
 def _device(pod: demands.Demand) -> str:
-    """Name the devices that a pod asks for."""
+    """Describe the requested devices for a message, such as "GPUs of A or B"."""
     kind = f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
     return f"{kind} of {' or '.join(pod.request.gpu_models)}" if pod.request.gpu_models else kind

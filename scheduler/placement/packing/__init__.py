@@ -1,1 +1,1 @@
-"""Domain rules: from a gang to nodes and devices."""
+"""The domain rules, which distribute a gang's pods over topology domains and nodes."""

@@ -1,7 +1,7 @@
-"""Roles whose places another program has chosen, such as Kueue's topology-aware scheduling: each pod goes to its place.
+"""Resolves and validates domains that another program, such as Kueue, has assigned to a role's pods.
 
-What is left to choose is nodes inside coarser domains, and devices. What Muster itself was asked for (levels, segments,
-spread) holds all the same: places that contradict it are refused.
+Muster then chooses only the nodes inside those domains, and the devices. The gang's own constraints (levels, segments
+and spread) still apply, so an assignment that violates them is rejected.
 """
 
 from collections.abc import Sequence
@@ -20,12 +20,12 @@ Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Places:
-    """Places of one role as vertices, with the pods of each.
+    """A role's preassigned domains as tree vertices, with the number of pods in each.
 
     Attributes
     ----------
     nodes : ndarray of int64 or None
-        The same as nodes where all are different nodes, in the order of ranks.
+        The node rows in rank order, if the domains are all distinct nodes.
     """
 
     vertices: tuple[int, ...]
@@ -34,7 +34,7 @@ class Places:
 
 
 def places(fabric_tree: trees.CompiledTree, role: gangs.Role, within: int) -> Places | str:
-    """Return the places of a role inside a domain; the name of the first that is not there, or is elsewhere."""
+    """Resolve a role's preassigned domains, or return the name of the first that is missing or outside `within`."""
     numbers = vertices(fabric_tree)
     rows = []
     for place in role.places:
@@ -48,7 +48,7 @@ def places(fabric_tree: trees.CompiledTree, role: gangs.Role, within: int) -> Pl
 
 
 def inside(fabric_tree: trees.CompiledTree, vertex: int, within: int) -> int:
-    """Return the smaller of two domains of which one holds the other, -1 if they are apart or `vertex` is none."""
+    """Return the inner of two nested domains, or -1 if they are disjoint or `vertex` is negative."""
     if vertex < 0:
         return -1
     if within <= vertex < fabric_tree.end[within]:
@@ -60,7 +60,7 @@ vertices = trees.vertices
 
 
 def short(snapshot: snapshots.Snapshot, pod: demands.Demand, where: Places) -> Ints:
-    """Return how many pods each of the nodes lacks room for."""
+    """Return, for each preassigned node, how many of its assigned pods do not fit."""
     assert where.nodes is not None
     room = node_capacity.pods_that_fit(snapshot, pod)[where.nodes]
     return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - room, 0))
@@ -69,14 +69,14 @@ def short(snapshot: snapshots.Snapshot, pod: demands.Demand, where: Places) -> I
 def no_room(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, role: gangs.Role, pod: demands.Demand, vertex: int, need: int
 ) -> reasons.Rejection:
-    """Return the refusal of a gang for which a place lacks room: what the place lacks."""
+    """Return the rejection for a role whose `need` pods do not fit in its preassigned domain `vertex`."""
     tree = snapshot.topology.tree
     low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
     free = node_capacity.pods_that_fit(snapshot, pod, low, high)
     level = int(tree.level[vertex])
     limit = domain_capacity.Bounds(required=level)
     blocked = refusals.role_block(snapshot, pod, limit, need, vertex)
-    if blocked is None:  # by itself the place has the room: another constraint of the role leaves less
+    if blocked is None:  # The domain has the capacity, so another constraint of the role must be the limit.
         blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
     assigned = Cause.of("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
     there = replace(blocked, level=tree.levels[level] if level else "", nearest=tree.names[vertex])
@@ -84,13 +84,13 @@ def no_room(
 
 
 def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
-    """Return the refusal of a gang that is bound to a domain which the fleet does not have just now."""
+    """Return the rejection for a gang that is assigned to a domain which the cluster currently lacks."""
     cause = Cause.of("AssignedDomainGone", domain=name)
     return reasons.Rejection(gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.minimum, causes=(cause,))
 
 
 def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> reasons.Rejection | None:
-    """Return the refusal where fixed places contradict what the gang asks for itself, None if they agree."""
+    """Return a rejection if the grants violate the gang's required levels, segments or spread limits, otherwise None."""
     everyone = np.array([grant.node for grant in grants], dtype=np.int64)
     problem = _torn(fleet.tree, gang.constraint.required, everyone, len(everyone))
     first, own = 0, dict[str, Ints]()
@@ -114,7 +114,7 @@ def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapsh
 
 
 def spreads(role: gangs.Role) -> list[gangs.Spread]:
-    """Return every limit of a role's pods in one domain: its own spread, and what its request says."""
+    """Return all of a role's limits on pods per domain: its spread constraint and the caps of its request."""
     own = [role.spread] if role.spread else []
     return own + [gangs.Spread(level, pods) for level, pods in role.request.caps]
 
@@ -123,7 +123,7 @@ _Problem = tuple[reasons.Reason, str, Cause]
 
 
 def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -> _Problem | None:
-    """Say which domains groups of `size` consecutive pods are spread over that must share one."""
+    """Return the violation if any run of `size` consecutive pods is not within one domain of `level`, otherwise None."""
     index = fabric_tree.level_index(level) if level else None
     if index is None:
         return None

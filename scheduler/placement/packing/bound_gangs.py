@@ -1,4 +1,4 @@
-"""Places gangs of which some roles were given their places: these first, then the others on what they leave."""
+"""Places gangs in which some roles have preassigned domains. Those roles go first, and the others use what is left."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -12,11 +12,11 @@ from scheduler.placement.packing import assigned_domains, packs, role_choice
 from scheduler.snapshot import bulk, snapshots, trees
 
 Others = Callable[[searches.Search, gangs.Gang], placements.Placement | reasons.Rejection]
-"""Places a gang without given places."""
+"""A function that places a gang without preassigned domains."""
 
 
 def place_beside(search: searches.Search, gang: gangs.Gang, others: Others) -> placements.Placement | reasons.Rejection:
-    """Place a gang, always whole: the roles with given places, and beside them the others."""
+    """Place all pods of a gang: first the roles with preassigned domains, then the remaining roles through `others`."""
     work, chosen = search.on(search.snapshot.copy()), dict[str, role_choice.Chosen]()
     for role in gang.roles:
         if role.places:
@@ -38,7 +38,7 @@ def place_beside(search: searches.Search, gang: gangs.Gang, others: Others) -> p
 
 
 def _fill_places(search: searches.Search, gang: gangs.Gang, role: gangs.Role) -> role_choice.Chosen | reasons.Rejection:
-    """Choose nodes and devices for a role whose places are given."""
+    """Choose nodes and devices for a role inside its preassigned domains."""
     fabric_tree, work, pod = search.tree, search.snapshot, search.score.demand(role.request)
     places = assigned_domains.places(fabric_tree, role, search.within)
     if isinstance(places, str):
@@ -66,7 +66,7 @@ def _fill_places(search: searches.Search, gang: gangs.Gang, role: gangs.Role) ->
 
 
 def _inner(fabric_tree: trees.CompiledTree, role: gangs.Role, vertex: int, count: int) -> domain_capacity.Bounds:
-    """Return what of a role's constraints can be kept to inside one of its places."""
+    """Return the role's topology constraints that can be enforced for `count` pods inside the domain `vertex`."""
     level = int(fabric_tree.level[vertex])
     limit = domain_capacity.bounds(fabric_tree, gangs.TopologyConstraint(), role)
     segments = [(own, size) for own, size in limit.segments if own > level and count % size == 0]
@@ -81,7 +81,7 @@ def _inner(fabric_tree: trees.CompiledTree, role: gangs.Role, vertex: int, count
 
 
 def _fixed(fabric_tree: trees.CompiledTree, grants: tuple[snapshots.Grant, ...]) -> role_choice.Chosen:
-    """Return grants in places that were given: there was nothing to compare them with."""
+    """Wrap grants in preassigned domains as a `Chosen`, without score terms or runners-up."""
     nodes, pods = np.unique([grant.node for grant in grants], return_counts=True)
     return role_choice.Chosen(
         packs.Pack(domain_capacity.common(fabric_tree, int(nodes[0]), int(nodes[-1])), nodes, pods), grants
@@ -91,7 +91,10 @@ def _fixed(fabric_tree: trees.CompiledTree, grants: tuple[snapshots.Grant, ...])
 def _left(
     search: searches.Search, gang: gangs.Gang, chosen: Mapping[str, role_choice.Chosen]
 ) -> list[tuple[tuple[gangs.Role, ...], int]]:
-    """Return the roles without given places and the domain for them, first those of a group of which a role has places."""
+    """Return the roles that are not placed yet, in batches, each with the domain that it must go to.
+
+    Roles that are grouped with an already placed role come first.
+    """
     nodes = [grant.node for given in chosen.values() for grant in given.grants]
     beside = _beside(search.tree, gang.constraint.required, min(nodes), search.within)
     left = {role.name: role for role in gang.roles if role.name not in chosen}
@@ -106,14 +109,14 @@ def _left(
 
 
 def _beside(fabric_tree: trees.CompiledTree, required: str, node: int, within: int) -> int:
-    """Return the domain of the required level that a node is in, within a domain."""
+    """Return the node's domain at the `required` level, or `within` if that is smaller or no level is required."""
     index = fabric_tree.level_index(required) if required else None
     vertex = int(fabric_tree.ancestor[index][node]) if index is not None else within
     return max(assigned_domains.inside(fabric_tree, vertex, within), within)
 
 
 def _by_role(answer: placements.Placement) -> dict[str, role_choice.Chosen]:
-    """Take a placement apart by roles."""
+    """Split a placement into one `Chosen` per role name."""
     roles, first = {}, 0
     for role in answer.gang.roles:
         grants = answer.grants[first : first + role.count]

@@ -1,6 +1,7 @@
-"""The default domain rule: of a few good packs, in the tightest domains and on the widest nodes, the cheapest.
+"""The default domain rule, which prices a few candidate packs (pod counts per node) and picks the cheapest.
 
-It is complete in that it finds a pack whenever there is one, and bounded in how many it compares.
+Candidates come from the tightest domains and from the nodes that fit the most pods. The rule always finds a pack if one
+exists, and compares a bounded number of them.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -16,53 +17,48 @@ from scheduler.placement.packing import gang_prices, model_prices, packs
 from scheduler.snapshot import demands
 
 BEAM = 2
-"""Domains of each list that are packed and priced when they hold several nodes."""
+"""How many multi-node domains of each candidate list are packed and priced."""
 
 NODE_BEAM = 64
-"""Single nodes that are priced when one node can hold the whole role."""
+"""How many nodes are priced when the whole role fits on a single node."""
 
 MANNERS: tuple[packs.Manner, ...] = ("fewest", "even", "fullest")
-"""Ways in which a domain is packed when all of its nodes may be used."""
+"""The packing strategies to try when all nodes of a domain may be used."""
 
 WIDE_MANNERS: tuple[packs.Manner, ...] = ("fewest", "even")
-"""Ways in which it is packed when only nodes with much room are used."""
+"""The packing strategies to try on only the emptiest nodes, or on the nodes of one GPU model."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Scored:
-    """A pack with its price."""
+    """A candidate distribution of pods over nodes, with its price."""
 
     pack: packs.Pack
     price: gang_prices.Price
 
 
 def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int) -> list[Scored]:
-    """Return the packs that were compared, best first; empty when the role fits into no domain.
+    """Return priced candidate distributions of `need` pods over nodes, cheapest first, or [] if the role does not fit.
 
     Parameters
     ----------
     held : Capacity
-        Of this role on this snapshot.
-    need : int
-        Pods of the role.
+        The capacity for this role on this snapshot.
 
     Notes
     -----
-    Step by step:
-
-    1. `domain_capacity.tightest` gives the domains of the finest level at which the role fits whole.
-    2. They are ordered by (free GPUs of the domain, room for pods of this role, `packs.dearness`, preorder), lowest
-       first, and the first `BEAM` are kept (`NODE_BEAM` where they are nodes).
-    3. A node is packed in one way, and the comparison ends with nodes. A larger domain is packed by `packs.fill` in each
-       of `MANNERS`.
-    4. A gang of whole GPUs is as slow as the node that contributes fewest, so steps 1 to 3 are repeated without nodes
-       that hold fewer than t pods, with `WIDE_MANNERS`, for t the most pods that any node holds, then t // 2, and so on
-       while t is at least 2 and no domain of the level of step 1 was found. The level found may be coarser then, though
-       not than a preferred level that step 1 kept.
-    5. In a fleet of several GPU models, step 4 is repeated on the nodes of each model alone, if the policy has a weight for the
-       choice of models.
-    6. Equal packs count once. `gang_prices.prices` prices all. The lowest (price, turn) wins, the turn counting packs in
-       the order in which these steps make them.
+    1. `domain_capacity.tightest` gives the domains of the finest level at which the whole role fits.
+    2. They are sorted by free GPUs, capacity for this role, `packs.dearness` and preorder, all ascending. The first
+       `BEAM` are used, or `NODE_BEAM` if they are nodes.
+    3. A node gives one pack, and steps 4 and 5 are then skipped. `packs.fill` packs a larger domain in each of
+       `MANNERS`.
+    4. If the cluster has several GPU models and the policy weighs the choice of model, steps 1 to 3 are repeated with
+       `WIDE_MANNERS` on the nodes of each model.
+    5. A gang of whole GPUs is as slow as the node that contributes fewest. So steps 1 to 3 are repeated with
+       `WIDE_MANNERS` on the nodes that fit at least t pods. t starts at the largest node capacity and is halved until
+       it is below 2 or a domain at the level of step 1 is found. Steps 4 and 5 may use a coarser level, but never give
+       up a preferred level that step 1 satisfied.
+    6. Duplicates are dropped, and `gang_prices.prices` prices the rest. Ties go to the pack that was generated first.
     """
     candidates = list(_distinct(_candidates(search, pod, held, need)))
     if not candidates:
@@ -79,7 +75,7 @@ def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.C
 def _candidates(
     search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int
 ) -> Iterator[packs.Pack]:
-    """Yield the packs to compare."""
+    """Yield the candidate distributions of `need` pods over nodes, as described in `ranked`."""
     tree = search.tree
     dear = packs.dearness(search.snapshot)
     vertices = _ordered(search, held, need, dear)
@@ -119,7 +115,7 @@ def _candidates(
 def _ordered(
     search: searches.Search, held: domain_capacity.Capacity, need: int, dear: NDArray[np.int64]
 ) -> NDArray[np.intp]:
-    """Return the tightest domains in the order of trying."""
+    """Return the finest-level domains that fit `need` pods, those with the fewest free GPUs first."""
     vertices = domain_capacity.tightest(search.tree, held, need, search.within)
     order = np.lexsort((dear[vertices], held.whole[vertices], search.snapshot.free_in[vertices]))
     return vertices[order]

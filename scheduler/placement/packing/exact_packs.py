@@ -1,4 +1,4 @@
-"""Pods of different sizes on nodes that they nearly fill, where placing role after role leaves gaps that nothing fits."""
+"""A backtracking bin packer for pods of different sizes, for when placing role after role leaves unusable gaps."""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -11,20 +11,23 @@ from scheduler.placement import alternatives, searches
 from scheduler.placement.feasibility import node_capacity, refusals
 
 PODS = 64
-"""Of the largest gang that is searched for."""
+"""The search is skipped for gangs with more pods than this."""
 
 STEPS = 10_000
-"""Parts of a node's filling that are tried for one gang: the control loop stands still meanwhile."""
+"""The maximum number of search steps per gang. The search blocks the control loop."""
 
 Counts = tuple[int, ...]
-"""Pods by role."""
+"""The number of pods of each role."""
 
 Amounts = tuple[int, ...]
 """GPUs, CPU, memory and pod slots."""
 
 
 def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
-    """Yield the minimum of a gang bound to nodes on which its GPUs, CPU and memory add up; the engine checks the rest."""
+    """Yield copies of the gang at its minimum size, with each pod preassigned to a node by bin packing.
+
+    Only GPUs, CPU, memory and pod slots are packed. The engine checks everything else.
+    """
     counts = tuple(refusals.smallest(gang))
     if sum(counts) > PODS or gang.groups or alternatives.exist(gang) or not all(map(_is_plain, gang.roles)):
         return
@@ -46,7 +49,7 @@ def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
 
 
 def _is_plain(role: gangs.Role) -> bool:
-    """Return whether the pods of a role have whole GPUs, and no rule about where they are to each other."""
+    """Return whether a role requests whole GPUs and has no constraint on the relative placement of its pods."""
     rules = role.constraint.required, role.segment, role.spread, role.places, role.followers, role.request.caps
     return role.request.kind is requests.RequestKind.WHOLE and not any(rules)
 
@@ -62,14 +65,17 @@ def _bound(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -
 
 @dataclass(slots=True, eq=False)
 class _Packer:
-    """Fills node after node in every way that leaves no room for a further pod, and takes the last one back if that fails."""
+    """A bin packer that tries every maximal filling of each node in turn, and backtracks on failure."""
 
     sizes: Sequence[Amounts]
     steps: int = STEPS
     _failed: set[tuple[int, Counts]] = field(default_factory=set)
 
     def pack(self, nodes: Sequence[tuple[Counts, Amounts]], pods: Counts) -> list[Counts] | None:
-        """Return the pods of each of the first nodes, given the most of each role that it takes and what it has free."""
+        """Return the pod counts per role for a prefix of `nodes` that holds all `pods`, or None if no packing is found.
+
+        Each node is given as its maximum pod count per role and its free resources.
+        """
         self._failed = set()
         later = list(itertools.accumulate(reversed([free[0] for _, free in nodes]), initial=0))[::-1]
 
@@ -90,7 +96,7 @@ class _Packer:
         return rest(0, pods)
 
     def _fillings(self, most: Counts, free: Amounts, begun: Counts) -> Iterator[Counts]:
-        """Yield the ways to go on with the filling of a node that has the pods of its first roles, and so much `free`."""
+        """Yield every maximal filling of a node that extends `begun`, the pod counts of the first roles, within `free`."""
         self.steps -= 1
         if self.steps <= 0:
             return

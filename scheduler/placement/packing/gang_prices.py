@@ -1,7 +1,7 @@
-"""What a gang's placement uses up, as one integer: the opportunity cost that the default domain rule minimises.
+"""Computes the opportunity cost of a gang's placement, the integer that the default domain rule minimises.
 
-Lone pods are priced by ``score.opportunity``. A gang also breaks whole nodes, racks and blocks that other gangs want,
-spreads over domains, and may run slower than it could; those are priced here, in milli-GPU.
+`score.opportunity` prices standalone pods. A gang also fragments nodes, racks and blocks that other gangs need, spans
+several domains, and may get less than the best bandwidth. This module prices those effects in milli-GPUs.
 """
 
 from collections.abc import Sequence
@@ -34,7 +34,7 @@ class Price:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FreePrices:
-    """What free nodes and GPUs are worth to later gangs, for one fleet.
+    """Tables of the value that free GPUs and empty nodes have for later gangs, for one topology.
 
     Attributes
     ----------
@@ -44,7 +44,7 @@ class FreePrices:
         ``[start[vertex] + untouched nodes] -> milli-GPU``, flat; equal domains share their part.
     start : ndarray of int64, shape (V,)
     between : tuple of int
-        Levels strictly between the fleet's root and the nodes.
+        Levels strictly between the root and the nodes.
     """
 
     node: Ints
@@ -55,31 +55,31 @@ class FreePrices:
 
 @lru_cache(maxsize=4096)
 def buddy(size: int, unit: int) -> Ints:
-    """Return the worth of 0..size free pieces of a domain of `size` pieces, shape (size + 1,).
+    """Tabulate the value to later gangs of having 0..`size` free pieces (GPUs or nodes) in a domain of `size` pieces.
 
     Parameters
     ----------
     unit : int
-        Milli-GPU per piece.
+        Milli-GPUs per piece.
 
     Returns
     -------
-    ndarray of int64
-        The mean over the powers of two s up to `size` of the milli-GPU that requests of s pieces could still use,
-        ``unit * s * (free // s)``. Everything free is worth about what it holds; an odd piece is worth little, and the
-        first piece taken from a free domain costs most.
+    ndarray of int64, shape (size + 1,)
+        The milli-GPUs that requests of s pieces could use, ``unit * s * (free // s)``, averaged over the powers of two
+        s up to `size`. An empty domain is worth about its capacity, an odd piece is worth little, and the first piece
+        taken from an empty domain costs most.
     """
     free = np.arange(size + 1, dtype=np.int64)
     steps = 1 << np.arange(max(size, 1).bit_length(), dtype=np.int64)
     usable = (steps[:, None] * (free // steps[:, None])).sum(axis=0)
     worth_of = np.asarray(unit * usable // len(steps))
-    worth_of.setflags(write=False)  # most domains of a fleet share one
+    worth_of.setflags(write=False)  # Most domains share the same cached table.
     return worth_of
 
 
 @lru_cache(maxsize=16)
 def worth(fleet: topologies.Topology) -> FreePrices:
-    """Return the worth tables of a fleet."""
+    """Return the cached tables that value the free GPUs of each node and the empty nodes of each domain."""
     node = np.zeros((fleet.width + 1, fleet.width + 1), dtype=np.int64)
     for gpus in range(1, fleet.width + 1):
         node[gpus, : gpus + 1] = buddy(gpus, 1000)
@@ -135,14 +135,14 @@ def prices(
 
 
 def with_terms(price: Price, more: placements.Terms, weights: Sequence[int]) -> Price:
-    """Return a price to which further terms were added; those of nothing are not named."""
+    """Return `price` with the weighted terms of `more` added. Zero terms are not listed."""
     extra = sum(weight * term for weight, (_, term) in zip(weights, more, strict=True))
     named = tuple((name, term) for name, term in more if term)
     return Price(price.total + extra, price.terms + named, price.bandwidth_mb_s)
 
 
 def _flat(packs: Sequence[packs.Pack]) -> tuple[Ints, Ints, Ints]:
-    """Lay packs one after the other."""
+    """Concatenate the packs into arrays of nodes and pod counts, and return those with each pack's start offset."""
     nodes = np.concatenate([p.nodes for p in packs]).astype(np.int64)
     pods = np.concatenate([p.pods for p in packs]).astype(np.int64)
     starts = np.cumsum([0, *(len(p.nodes) for p in packs[:-1])], dtype=np.int64)
@@ -157,7 +157,10 @@ def _shortfall(
     speed: Ints,
     unknown: NDArray[np.bool_],
 ) -> Ints:
-    """Return by how many per mille each speed falls short of the best; where links are `unknown`, of the best of those."""
+    """Return how far each bandwidth in `speed` is below the cluster's best, in thousandths.
+
+    Entries marked `unknown` are compared only with nodes whose links are unknown too.
+    """
     models = pod.request.gpu_models
     best = np.where(unknown, best_possible(fleet, models, rule, gpus, True), best_possible(fleet, models, rule, gpus))
     return np.where(best > 0, np.clip(1000 - 1000 * speed // np.maximum(best, 1), 0, 1000), 0)
@@ -171,12 +174,10 @@ def best_possible(
     gpus: int,
     unknown: bool = False,
 ) -> int:
-    """Return a bandwidth that no placement of `gpus` GPUs exceeds on the empty fleet, MB/s; 0 for fewer than two.
+    """Return an upper bound in MB/s on the bandwidth of `gpus` GPUs in the empty cluster, or 0 for fewer than two.
 
-    Notes
-    -----
-    The best of: one node with that many GPUs; one multi-node NVLink fabric with that many; NICs of the whole node over
-    a network that is not oversubscribed. Machines count if their links are known, or with `unknown` if they are not.
+    It is the best of a single node, a multi-node NVLink fabric, and a whole node's NICs without oversubscription. If
+    `unknown` is set, only nodes with unknown links count, and otherwise only the others.
     """
     table = bandwidths.rates(fleet, rule)
     best = 0
@@ -196,7 +197,7 @@ def best_possible(
 
 
 def _losses(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints) -> Ints:
-    """Return the worth that nodes and domains lose to each pack, shape (2, Q)."""
+    """Return each pack's fragmentation cost in milli-GPUs: row 0 for its nodes, and row 1 for the domains above them."""
     fleet = snapshot.topology
     value = worth(fleet)
     size = fleet.gpus[nodes]
@@ -214,7 +215,7 @@ def _losses(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints)
 
 
 def _span(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
-    """Return the nodes and the domains between root and nodes that each pack touches."""
+    """Count the nodes plus the intermediate domains, such as racks, that each pack uses."""
     span = np.diff(np.append(starts, len(nodes)))
     for level in worth(fleet).between:
         vertex, _, owner = _runs(fleet, level, nodes, starts)

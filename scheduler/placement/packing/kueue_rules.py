@@ -106,12 +106,15 @@ def _at(fabric_tree: trees.CompiledTree, level: int, within: int) -> list[int]:
 
 
 def _tightest_first(held: domain_capacity.Capacity, order: list[int]) -> list[int]:
-    """Sort by whole segments ascending, keeping the given order among equals."""
+    """Stably sort domains by their capacity in whole segments, smallest first."""
     return sorted(order, key=lambda vertex: int(held.whole[vertex]))
 
 
 def _until_held(held: domain_capacity.Capacity, order: list[int], need: int, least_free: bool) -> list[int]:
-    """Take domains in order until they hold everything; best fit ends with the tightest that suffices."""
+    """Take domains in order until they fit `need` pods together, or return [] if they cannot.
+
+    With best fit, the last domain is the smallest that fits the remainder.
+    """
     chosen: list[int] = []
     left = need
     for turn, vertex in enumerate(order):
@@ -134,7 +137,8 @@ def _sorted(
         return []
     units = _units(held, rows, size)
     if held.bounds.inner and fabric_tree.level[rows].min() > held.bounds.segment:
-        units[:] = 0  # Kueue counts the outermost slices here; with one layer, decision logs have another order
+        # Kueue counts the outermost slices here. With one layer, recorded decision logs rely on another order.
+        units[:] = 0
     keys = (
         domain_capacity.family(fabric_tree).alphabet[rows],
         _pods(fabric_tree, held, rows),
@@ -144,7 +148,7 @@ def _sorted(
 
 
 def _pods(fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, rows: Ints) -> Ints:
-    """Return the pods that domains hold, in whole segments of the layers below their level."""
+    """Return each domain's pod capacity, rounded down to whole inner segments of the finer levels."""
     if held.bounds.inner:
         level = int(fabric_tree.level[rows].min())
         finer = [(own, size) for own, size in held.bounds.inner if own > level]
@@ -154,7 +158,7 @@ def _pods(fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, rows:
 
 
 def _units(held: domain_capacity.Capacity, rows: Ints, size: int) -> Ints:
-    """Return the segments that domains hold, pods if segments no longer matter."""
+    """Return how many segments of `size` pods fit in each of the domains `rows`."""
     return (held.whole if size == held.bounds.segment_size > 1 else held.room)[rows] // size
 
 
@@ -176,7 +180,10 @@ def _minimise(
     least_free: bool,
     size: int,
 ) -> list[tuple[int, int]]:
-    """Deal pods to domains in order, each as much as it holds; for best fit the last is the tightest that suffices."""
+    """Distribute `need` pods by filling the domains of `pool` in Kueue's order, and return ``(vertex, pods)`` pairs.
+
+    With best fit, the last domain is the smallest that fits the remainder.
+    """
     order = _sorted(held, pool, least_free, size, fabric_tree)
     units = dict(zip(order, _units(held, np.array(order, dtype=np.int64), size).tolist(), strict=True))
     shares: list[tuple[int, int]] = []

@@ -1,4 +1,4 @@
-"""Ways to ask for a gang with alternatives that follow from what is free: each request takes as many pods as it can."""
+"""Assigns alternative requests to a gang's pods greedily, giving each alternative as many pods as currently fit."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -12,19 +12,18 @@ from scheduler.placement.packing import role_choice
 from scheduler.snapshot import bulk
 
 DOMAINS = 8
-"""Domains of the required level that are tried, those with most free GPUs first."""
+"""The maximum number of domains of the required level to try, those with the most free GPUs first."""
 
 Counts = dict[int, int]
-"""Pods of a role by the place of their request among its alternatives."""
+"""Maps the index of an alternative request to the number of the role's pods that use it."""
 
 
 def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Alternative]:
-    """Yield ways for which there is room, where `alternatives.ways` has too many to try them all.
+    """Yield variants of the gang whose mix of alternative requests fits the free capacity.
 
-    Notes
-    -----
-    In each domain the requests take their pods in the order of preference. Large ones may then leave nothing for the last
-    pods, so the smallest go first in a second try.
+    This covers mixes that are too many for `alternatives.ways` to enumerate. In each domain, the alternatives get pods
+    in order of preference. Large requests may leave nothing for the last pods, so a second attempt starts with the
+    smallest.
     """
     if not any(role.request.mixes for role in gang.roles):
         return
@@ -36,7 +35,7 @@ def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Alt
 
 
 def _domains(search: searches.Search, gang: gangs.Gang) -> list[int]:
-    """Return the domains to try."""
+    """Return up to `DOMAINS` domains of the gang's required level, those with the most free GPUs first."""
     tree, within = search.tree, search.within
     level = max(tree.level_index(gang.constraint.required) or 0, int(tree.level[within]))
     vertices = np.flatnonzero(tree.level[within : tree.end[within]] == level) + within
@@ -44,7 +43,10 @@ def _domains(search: searches.Search, gang: gangs.Gang) -> list[int]:
 
 
 def _filled(search: searches.Search, gang: gangs.Gang, frugal: bool) -> list[Counts] | None:
-    """Take room for all roles, first for those with the least choice; None if it does not suffice. Changes the snapshot."""
+    """Allocate all roles in `search.snapshot`, and return each role's pod count per alternative.
+
+    Roles with the fewest alternatives go first. The result is None if the gang's minimum does not fit.
+    """
     counts: dict[str, Counts] = {}
     spare = gang.size - gang.minimum
     for role in sorted(gang.roles, key=lambda role: (len(role.request.alternatives), -role.request.gpus)):
@@ -60,7 +62,10 @@ def _filled(search: searches.Search, gang: gangs.Gang, frugal: bool) -> list[Cou
 
 
 def _taken(search: searches.Search, role: gangs.Role, frugal: bool) -> Counts:
-    """Take room for as many pods of a role as fit; unless they may differ, one request takes all or none."""
+    """Allocate as many of a role's pods as fit in `search.snapshot`, and return their count per alternative.
+
+    `frugal` tries the smallest alternatives first. If the pods may not differ, an alternative gets all of them or none.
+    """
     asked = [alternatives.choice(role.request, pick) for pick in range(1 + len(role.request.alternatives))]
     counts, left, differ = Counts(), role.count, alternatives.may_differ(role)
     for pick in sorted(range(len(asked)), key=lambda pick: asked[pick].total_gpu_milli if frugal else 0):
@@ -76,7 +81,7 @@ def _taken(search: searches.Search, role: gangs.Role, frugal: bool) -> Counts:
 
 
 def _way(gang: gangs.Gang, counts: Sequence[Counts]) -> alternatives.Alternative:
-    """Return a gang with a role for each request that has pods; the first ranks of a role have the better one."""
+    """Split each role into one role per alternative used in `counts`. The lowest ranks get the preferred alternative."""
     roles: list[gangs.Role] = []
     choices: list[int] = []
     for role, own in zip(gang.roles, counts, strict=True):

@@ -1,7 +1,7 @@
-"""What a gang's choice of GPU models costs: models on which others insist, and fast GPUs that wait for slow ones.
+"""Prices a gang's choice of GPU models: using models that other pods require, and mixing fast GPUs with slow ones.
 
-Lone pods pay the first by ``score.opportunity``. A gang pays the second too, since all of its pods work in step: on mixed
-models it runs at the speed of the slowest.
+`score.opportunity` charges standalone pods for the first. Only gangs pay the second, because their pods work in
+lockstep at the speed of the slowest model.
 """
 
 from collections.abc import Iterator
@@ -21,11 +21,11 @@ TERMS = ("pressure", "mixed")
 """Terms of the price, integers in milli-GPU; the policy's weight of the same name multiplies each."""
 
 TERAFLOPS = {"7.0": 125, "7.5": 65, "8.0": 312, "8.6": 150, "8.9": 362, "9.0": 989, "10.0": 2250}
-"""Dense matrix products in 16 bits by compute capability, as NVIDIA's data sheets have them for the fastest card of each."""
+"""Dense 16-bit TFLOPS by compute capability, from NVIDIA's data sheet for the fastest card of each."""
 
 
 def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
-    """Return the weight of each term; all 0 where a choice of models makes no difference."""
+    """Return the policy's weights for `TERMS`, or zeros if the cluster has one GPU model or the pod has no whole GPUs."""
     known = scoring_policies.gang_weights(search.score.policy.spec.gangs)
     chosen = tuple(known.get(name, 0) for name in TERMS)
     differs = pod.kind is requests.RequestKind.WHOLE and len(names(search.score.topology)) > 1
@@ -33,12 +33,10 @@ def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
 
 
 def terms(search: searches.Search, pod: demands.Demand, pack: packs.Pack) -> placements.Terms:
-    """Return the terms of one pack.
+    """Return the unweighted GPU-model cost terms of a pack.
 
-    Notes
-    -----
-    ``pressure`` sums the GPUs on each node times the demand that insists on its model, per mille of that model's capacity.
-    ``mixed`` sums the GPUs on each node times the per mille by which the slowest model of the pack is slower.
+    ``pressure`` weights each GPU by the demand that requires its model, in thousandths of that model's capacity.
+    ``mixed`` weights each GPU by how much slower the pack's slowest model is, in thousandths.
     """
     gpus = pack.pods * pod.gpus
     speed = speeds(search.score.topology)[pack.nodes]
@@ -49,7 +47,7 @@ def terms(search: searches.Search, pod: demands.Demand, pack: packs.Pack) -> pla
 
 
 def alone(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
-    """Yield the room on the nodes of each GPU model, for a gang that has room on several."""
+    """Yield the per-node capacities `pods` restricted to each GPU model in turn, if several models have capacity."""
     model = _models(fleet)
     present = np.unique(model[pods > 0])
     if len(present) > 1:
@@ -58,20 +56,20 @@ def alone(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
 
 @lru_cache(maxsize=16)
 def names(fleet: topologies.Topology) -> tuple[str, ...]:
-    """Return the GPU models of a fleet."""
+    """Return the sorted names of the cluster's GPU models, going by each node's first GPU."""
     return tuple(sorted({shape.machine.gpus[0].model.name for shape in fleet.shapes if shape.gpus}))
 
 
 @lru_cache(maxsize=16)
 def speeds(fleet: topologies.Topology) -> Ints:
-    """Return the speed of the GPUs of each node, 0 where it is unknown."""
+    """Return the TFLOPS of each node's GPU model, or 0 if it is unknown."""
     versions = (shape.machine.gpus[0].model.compute_capability if shape.gpus else "" for shape in fleet.shapes)
     return np.array([TERAFLOPS.get(version.removesuffix(".0"), 0) for version in versions], dtype=np.int64)[fleet.shape]
 
 
 @lru_cache(maxsize=16)
 def _models(fleet: topologies.Topology) -> Ints:
-    """Return the number of each node's GPU model, -1 for none."""
+    """Return the index into `names` of each node's GPU model, or -1 for nodes without GPUs."""
     number = {name: index for index, name in enumerate(names(fleet))}
     of_shapes = [number[shape.machine.gpus[0].model.name] if shape.gpus else -1 for shape in fleet.shapes]
     return np.array(of_shapes, dtype=np.int64)[fleet.shape]

@@ -1,8 +1,8 @@
-"""Pods of one role to the nodes of one domain, from the top down.
+"""Distributes one role's pods over the nodes of a domain, from the top of the tree down.
 
-Every function here is greedy with a total order and integer arithmetic, so that a compiled kernel can repeat it step by
-step. Ranks follow the node numbers afterwards, which are the depth-first order of the fabric: consecutive ranks stay
-together whatever the order in which nodes were picked.
+Every function is greedy, with a total order and integer arithmetic, so that the simulator's compiled kernel can
+reproduce it. Ranks are assigned afterwards by node number, which is depth-first order, so consecutive ranks stay close
+regardless of the order in which nodes were picked.
 """
 
 import bisect
@@ -19,7 +19,7 @@ from scheduler.snapshot import snapshots, topologies, trees
 Ints = NDArray[np.int64]
 
 Manner = Literal["fewest", "even", "fullest", "in-order"]
-"""How the pods of a domain are dealt to its children; see `fill`."""
+"""A strategy for distributing a domain's pods over its children. See `fill`."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -44,24 +44,24 @@ class Pack:
 def fill(
     fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, domain: int, need: int, manner: Manner, dear: Ints
 ) -> Pack:
-    """Put `need` pods into a domain.
+    """Distribute `need` pods over the nodes of a domain.
 
     Parameters
     ----------
     need : int
         At most ``held.whole[domain]``.
     manner : {"fewest", "even", "fullest", "in-order"}
-        * ``fewest``: at every domain, as few children as possible, see `fewest`.
-        * ``even``: as ``fewest``, but the nodes chosen below one domain get equally many pods.
-        * ``fullest``: as ``fewest`` down to the nodes, of which the least `dear` are filled up first.
-        * ``in-order``: children in preorder, each filled up.
+        * ``fewest`` uses as few children of each domain as possible. See `fewest`.
+        * ``even`` is like ``fewest``, but gives the chosen nodes of a domain equal numbers of pods.
+        * ``fullest`` is like ``fewest`` above the nodes, and fills the nodes with the lowest `dear` first.
+        * ``in-order`` fills the children in preorder.
     dear : ndarray of int64, shape (V,)
-        Breaks ties between domains of equal room: the lower goes first. Then the preorder decides.
+        Breaks ties between domains of equal capacity, lowest first. Remaining ties go by preorder.
 
     Notes
     -----
-    A domain whose nodes hold exactly `need` pods is taken whole without looking inside; with room for many pods per
-    rack that is nearly always so, and a plan costs as much as its last rack.
+    A domain that gets exactly its capacity is filled without descending into it. That holds for nearly all racks of a
+    large gang, so only the last rack takes time.
     """
     family = domain_capacity.family(fabric_tree)
     first, last = int(fabric_tree.first_node[domain]), int(fabric_tree.last_node[domain])
@@ -107,19 +107,16 @@ def deal(room: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -> In
 
 
 def fewest(room: Ints, need: int, dear: Ints) -> list[int]:
-    """Choose as few domains as possible that hold `need` pods, and of those the ones with the least room to spare.
-
-    Returns
-    -------
-    list of int
-        Most room first.
+    """Return the indices of the fewest domains that fit `need` pods with little spare capacity, largest first.
 
     Notes
     -----
-    Step by step: (1) order the domains by room, largest first, then by `dear`, lowest first, then by position, and take
-    the shortest prefix that holds the pods; (2) for each of these, largest first and of equals the last first, exchange
-    it for the domain outside with the smallest room with which the pods are still held, provided that room is smaller;
-    of equal rooms the first in the order of (1). One domain is therefore the smallest that suffices: best fit.
+    1. Sort the domains by descending capacity, then by `dear`, then by position. Take the shortest prefix that fits the
+       pods.
+    2. Visit the chosen domains largest first, and equal ones last first. Swap each for the smallest unchosen domain
+       with which the pods still fit, if that is smaller. Ties go by the order of step 1.
+
+    If one domain suffices, this is best fit.
     """
     order = np.lexsort((dear, -room))
     sizes = room[order]
@@ -144,7 +141,7 @@ def fewest(room: Ints, need: int, dear: Ints) -> list[int]:
 
 
 def _fill_all_but_first(room: Ints, need: int, chosen: Sequence[int]) -> Ints:
-    """Fill the chosen domains, but leave what is to spare in the first, so that it stays in one piece."""
+    """Return pod counts that fill all chosen domains but the first, which keeps all spare capacity in one piece."""
     shares = np.zeros_like(room)
     rest = list(chosen[1:])
     shares[rest] = room[rest]
@@ -153,7 +150,7 @@ def _fill_all_but_first(room: Ints, need: int, chosen: Sequence[int]) -> Ints:
 
 
 def _even(room: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
-    """Give the chosen domains equal shares, smaller ones what they hold; the larger ones get what does not divide."""
+    """Split `need` pods as evenly as capacities allow, in multiples of `unit`. Larger domains get the remainder."""
     shares = np.zeros_like(room)
     left = need // unit
     for turn, vertex in enumerate(reversed(chosen)):
@@ -164,7 +161,7 @@ def _even(room: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
 
 
 def _in_turn(room: Ints, need: int, order: NDArray[np.intp]) -> Ints:
-    """Fill one domain after the other."""
+    """Return the pod count of each domain when they are filled in `order` until `need` pods are placed."""
     shares = np.zeros_like(room)
     total = np.cumsum(room[order])
     shares[order] = np.clip(need - (total - room[order]), 0, room[order])
@@ -172,17 +169,14 @@ def _in_turn(room: Ints, need: int, order: NDArray[np.intp]) -> Ints:
 
 
 def _above(manner: Manner) -> Manner:
-    """Return how domains above the nodes are dealt."""
+    """Return the strategy that `manner` uses for children that are not nodes."""
     return "in-order" if manner == "in-order" else "fewest"
 
 
 def dearness(snapshot: snapshots.Snapshot) -> Ints:
-    """Return what breaks ties between domains of equal room, shape (V,).
+    """Return a tie-breaking key per domain, shape (V,), that sorts partly used domains before empty ones.
 
-    Returns
-    -------
-    ndarray of int64
-        For nodes the wholly free GPUs, for larger domains the wholly free nodes: what is broken into goes first.
+    The key is the number of entirely free GPUs for a node, and the number of entirely free nodes for a larger domain.
     """
     fleet = snapshot.topology
     free = np.bitwise_count(snapshot.free_mask).astype(np.int64)

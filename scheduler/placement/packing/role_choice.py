@@ -1,4 +1,4 @@
-"""Nodes and devices for one role by the policy's domain rule, and roles put together as an answer."""
+"""Chooses nodes and devices for one role by the policy's domain rule, and combines roles into a `Placement`."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -12,12 +12,12 @@ from scheduler.placement.packing import default_rule, kueue_rules, packs
 from scheduler.snapshot import demands, snapshots, topologies
 
 RUNNERS_UP = 3
-"""Domains, or nodes, that are named beside the chosen one."""
+"""How many runner-up domains or nodes a placement lists."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Chosen:
-    """Nodes and devices for one role, and what the nodes were compared with."""
+    """The nodes and devices chosen for one role, with the score terms and the candidates that lost."""
 
     pack: packs.Pack
     grants: tuple[snapshots.Grant, ...] = ()
@@ -75,7 +75,7 @@ def _first_fit(search: searches.Search, held: domain_capacity.Capacity, need: in
 
 
 def with_grants(search: searches.Search, pod: demands.Demand, chosen: Chosen) -> Chosen:
-    """Return a choice of nodes together with the devices on them."""
+    """Choose devices on the nodes of `chosen`, and return a copy that includes their grants."""
     return replace(chosen, grants=grants(search.snapshot, pod, chosen.pack, search.score))
 
 
@@ -98,7 +98,7 @@ def answer(
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> placements.Placement:
-    """Put the roles together in rank order."""
+    """Combine the roles' choices into the gang's `Placement`, with its common domain, bandwidth and score terms."""
     fleet = snapshot.topology
     grants = tuple(grant for role in chosen for grant in role.grants)
     nodes = [grant.node for grant in grants]

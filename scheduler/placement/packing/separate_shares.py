@@ -1,6 +1,9 @@
-"""The wish of a gang that no two of its pods have shares of one GPU: they work at the same time, and NCCL refuses that.
+"""Implements a gang's preference that no two of its pods share a GPU.
 
-Two shares of more than half a GPU never fit together. So the gang is placed with such shares, and keeps what it has asked for.
+They compute simultaneously, and NCCL rejects that.
+
+Two shares of more than half a GPU never fit together. So the gang is placed with shares enlarged to that size, which
+are then reduced to the requested size.
 """
 
 from collections import Counter
@@ -22,7 +25,10 @@ def overlap(answer: placements.Placement) -> bool:
 
 
 def preferred(place: Place, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
-    """Return a placement of as many pods on GPUs of their own if a gang has that wish, or else the answer."""
+    """Place the gang again with every pod on a different GPU, if it prefers that and pods share a GPU in `answer`.
+
+    Otherwise, or if fewer pods fit that way, return `answer`.
+    """
     if not (gang.separate_gpus and overlap(answer)):
         return answer
     other = place(replace(gang, roles=tuple(replace(role, request=_larger(role.request)) for role in gang.roles)))

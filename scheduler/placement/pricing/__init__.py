@@ -1,1 +1,1 @@
-"""What free devices are worth to the workload that is expected."""
+"""Estimates the value of free devices to the target workload, which is the mix of pods that the cluster expects."""

@@ -1,7 +1,8 @@
-"""What is a partly used MIG GPU worth? Integer price tables over its used memory slices.
+"""Integer tables of the value of a partly used MIG GPU, indexed by its used memory slices.
 
-The same programme as for shares of a GPU (``prices``): cover the target's partitions with the fewest GPUs. The dual of a
-profile is what one instance of it is worth; a GPU in use is worth the best instances that still fit on it.
+They come from the same linear program as in `price_tables`: cover the expected partitions with the fewest GPUs. A
+profile's dual price is the value of one instance, and a GPU is worth the most valuable set of instances that still fits
+on it.
 """
 
 from functools import lru_cache
@@ -21,11 +22,9 @@ Places = tuple[tuple[int, ...], ...]
 
 @lru_cache(maxsize=64)
 def values(model: devices.GpuModel, wanted: targets.TargetWorkload, seed: int = 0) -> Ints:
-    """Return what a GPU is worth for every mask of used slices, micro-GPU, shape (512,).
+    """Return a MIG GPU's remaining value to the expected workload, in micro-GPUs, for all 512 masks of used slices.
 
-    Notes
-    -----
-    Where the target asks for no partition of this model, every profile counts by its slices (`partitions.worth`).
+    If the workload requests no partitions of this model, every profile counts by its slices, as in `partitions.worth`.
     """
     places, counts = _profiles(model, wanted)
     if not places:
@@ -38,7 +37,7 @@ def values(model: devices.GpuModel, wanted: targets.TargetWorkload, seed: int = 
 
 
 def _profiles(model: devices.GpuModel, wanted: targets.TargetWorkload) -> tuple[Places, NDArray[np.float64]]:
-    """Return where the target's profiles may be put on a model, and how many instances of each it asks for."""
+    """Return the possible slice masks and the instance count of each profile of `model` that the workload requests."""
     counts: dict[str, int] = {}
     for item in wanted.items:
         pod = item.pod
@@ -61,7 +60,7 @@ def _duals(places: Places, pods: Ints) -> NDArray[np.float64]:
 
 
 def _completions(places: Places, worth: NDArray[np.float64]) -> NDArray[np.float64]:
-    """Return the most that instances which still fit are worth together, for every mask of used slices."""
+    """Return, for each mask of used slices, the highest total value of MIG instances that still fit."""
     best = [0.0] * partitions.STATES
     each = [(mask, value) for masks, value in zip(places, worth.tolist(), strict=True) for mask in masks]
     for used in range(partitions.STATES - 1, -1, -1):  # a superset is a larger number, so its entry is ready
@@ -83,7 +82,7 @@ def _best_pattern(places: Places, worth: NDArray[np.float64]) -> Ints:
 
 
 def of_fleet(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
-    """Return the values of every GPU in MIG mode, shape (S, G, 512); 0 for other GPUs."""
+    """Return the `values` table of every MIG-enabled GPU, by node shape and GPU, shape (S, G, 512). Others have 0."""
     table = np.zeros((len(fleet.shapes), fleet.width, partitions.STATES), dtype=np.int64)
     for row, shape in enumerate(fleet.shapes):
         for gpu in shape.machine.gpus:
@@ -115,7 +114,7 @@ def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> t
 
 @lru_cache(maxsize=256)
 def steps_by_layout(shape: shapes.NodeShape, width: int, layouts: demands.Layouts) -> tuple[Ints, Ints]:
-    """Return `steps`, for each GPU by its own placements."""
+    """Return the `steps` tables (next slice mask, lost value) for a node whose GPUs may have different MIG layouts."""
     masks, losses = np.zeros((2, width, partitions.STATES), dtype=np.int64)
     for among, placements in layouts:
         gpus = [gpu for gpu in range(width) if among >> gpu & 1]

@@ -1,6 +1,7 @@
-"""What is a left-over worth? Integer price tables of a target workload, by linear programming.
+"""Integer tables that value leftover GPU capacity for the expected workload, derived by linear programming.
 
-The tables are made once per target. Floating point stays inside this file: what leaves it is rounded to integers.
+The tables are computed once per workload. Floating point is used only to derive them, and all tables are rounded to
+integers.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,13 +21,13 @@ MICRO = 1_000_000
 WHOLE = 1000
 RESAMPLES = 20
 RESAMPLED_PODS = 10_000
-"""About what a large fleet holds: duals of a thousand pods swing so much that the averaged table still does."""
+"""The pods per resample, about a large cluster's worth. With only a thousand, even the averaged duals are noisy."""
 
 SCARCE_CPU = 950
-"""Per mille of the fleet's CPU per GPU from which on the target's CPU-only pods weigh on the price of CPU."""
+"""CPU-only pods raise the price of CPU once the workload's CPU per GPU reaches this many thousandths of the cluster's."""
 
 QUANTILES = (1, 2, 3, 4, 5, 6, 7, 8)
-"""Tenths of the distribution of CPU per GPU at which stranded GPU is measured."""
+"""The deciles of the workload's CPU-per-GPU ratio at which stranded GPU capacity is measured."""
 
 STRANDED_SCALE = 1024
 
@@ -41,22 +42,22 @@ and the mean wait in the demonstration is over three times as long as without th
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Prices:
-    """Tables derived from a target workload and a fleet.
+    """Price tables derived from the expected workload and the topology.
 
     Attributes
     ----------
     residual : ndarray of int64, shape (1001,)
-        Worth of a GPU with r milli free, micro-GPU: what requests of the target can still use of it.
+        The value to the workload, in micro-GPUs, of a GPU with r thousandths free.
     kappa : ndarray of int64, shape (Q,)
-        Micro-GPU that one milli-CPU feeds, times 1024, at each quantile of the target's CPU per GPU.
+        The micro-GPUs that one milli-CPU supports, times 1024, at each quantile of the workload's CPU per GPU.
     pressure : ndarray of int64, shape (N,)
-        Demand that insists on the node's GPU model, per mille of that model's capacity.
+        The demand that requires the node's GPU model, in thousandths of that model's capacity.
     whole : dict of int to int
-        Per machine size, the share (per 1024) of the target's GPU demand that needs whole machines of that size.
+        By GPUs per node, the fraction (of 1024) of the GPU demand that needs whole nodes of that size.
     on_fabric : ndarray of bool, shape (N,)
-        Nodes of a multi-node NVLink fabric.
+        The nodes in a multi-node NVLink fabric.
     pod_pressure : ndarray of int64, shape (N,)
-        The pressure that a standalone pod pays: `pressure`, and `FABRIC_PRESSURE` on such nodes.
+        The pressure for a standalone pod: `pressure`, plus `FABRIC_PRESSURE` on those nodes.
     """
 
     residual: NDArray[np.int64]
@@ -71,7 +72,7 @@ class Prices:
 
 
 def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Prices:
-    """Derive the tables; a second or two for a hundred sizes of shared requests, kept for the target."""
+    """Derive the price tables. A hundred share sizes take a second or two, and that part is cached per workload."""
     kappa = kappas(wanted) * 1000 // cpu_burden(fleet, wanted)
     return Prices(
         residual_values(wanted), kappa, pressures(fleet, wanted), whole_machine_shares(wanted), _on_fabric(fleet)
@@ -79,7 +80,7 @@ def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -
 
 
 def unpriced(fleet: topologies.Topology) -> Prices:
-    """Return the tables for rules that read none: everything is worth nothing."""
+    """Return all-zero price tables, for scoring rules that do not use prices."""
     nothing = np.zeros(0, dtype=np.int64)
     return Prices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, np.zeros(len(fleet.nodes), dtype=np.int64), {})
 
@@ -146,7 +147,7 @@ def covering_duals(
     ndarray of float64
         What one request of each kind is worth, in GPUs; no filling of a GPU is worth more than one.
     """
-    from scipy import optimize  # programs start a third sooner without it, and only shared GPUs need it
+    from scipy import optimize  # Only shared GPUs need SciPy, and startup is a third faster without it.
 
     while True:
         matrix = -np.array(columns, dtype=np.float64).T
@@ -159,7 +160,7 @@ def covering_duals(
 
 
 def resampled(weights: NDArray[np.float64], seed: int) -> Iterator[tuple[NDArray[np.int64], float]]:
-    """Yield demands of many pods drawn from a distribution, and the share of the draws that each stands for."""
+    """Yield random samples of pod counts per kind, drawn from `weights`, each with its fraction of all draws."""
     draws = np.random.default_rng(seed).multinomial(RESAMPLED_PODS, weights / weights.sum(), size=RESAMPLES)
     for pods, count in zip(*np.unique(draws, axis=0, return_counts=True), strict=True):
         yield pods, count / RESAMPLES
@@ -201,12 +202,9 @@ def _best_pattern(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDAr
 
 
 def kappas(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
-    """Return how much GPU a milli-CPU feeds at the quantiles of the target's CPU per GPU.
+    """Return the GPU capacity that one milli-CPU supports, at each of `QUANTILES` of the workload's CPU per GPU.
 
-    Returns
-    -------
-    ndarray of int64, shape (8,)
-        Micro-GPU per milli-CPU times 1024; empty when no pod of the target asks for both.
+    The unit is micro-GPUs times 1024. The array is empty if no expected pod requests both CPU and GPUs.
     """
     rows = [
         (item.pod.cpu_milli / item.pod.total_gpu_milli, item.count * item.pod.total_gpu_milli)
@@ -224,12 +222,11 @@ def kappas(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
 
 
 def cpu_burden(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
-    """Return by how much scarce CPU is dearer than the pods with GPUs alone would have it, per mille, at least 1000.
+    """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the price of CPU.
 
-    Notes
-    -----
-    As long as the target asks for less CPU per GPU than the fleet has, CPU-only pods live on what GPU pods leave over.
-    From there on they compete: over a twentieth of the fleet's ratio the price rises to that of all pods' CPU per GPU.
+    While the workload requests less CPU per GPU than the cluster has, CPU-only pods use what GPU pods leave over.
+    Beyond `SCARCE_CPU` they compete. Over the next 5% of the cluster's ratio, the factor rises to all pods' CPU divided
+    by the GPU pods' CPU.
     """
     cpu = sum(item.count * item.pod.cpu_milli for item in wanted.items)
     beside_gpus = sum(item.count * item.pod.cpu_milli for item in wanted.items if item.pod.gpus)
@@ -242,9 +239,9 @@ def cpu_burden(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> in
 
 
 def pressures(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
-    """Return the demand that insists on the GPU model of each node, per mille of that model's capacity.
+    """Return, for each node, the expected demand that requires its GPU model, in thousandths of that model's capacity.
 
-    A request that names several models is spread over them by their capacity.
+    A request that allows several models is divided among them in proportion to their capacity.
     """
     if not any(item.pod.gpu_models for item in wanted.items):
         return np.zeros(len(fleet.nodes), dtype=np.int64)
@@ -268,7 +265,7 @@ def _on_fabric(fleet: topologies.Topology) -> NDArray[np.bool_]:
 
 
 def whole_machine_shares(wanted: targets.TargetWorkload) -> dict[int, int]:
-    """Return, per machine size, the share of the GPU demand whose pods take whole machines of it, per 1024."""
+    """Return, for each pod size above one whole GPU, its fraction (of 1024) of the workload's total GPU demand."""
     total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
     demand: dict[int, int] = {}
     for item in wanted.items:

@@ -1,4 +1,4 @@
-"""The target workload: which pods and gangs are expected, so that scores can include what a placement spoils."""
+"""The target workload: the mix of pods that is expected, so that scoring can charge for capacity they could not use."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -24,7 +24,7 @@ class TargetItem:
 
 @dataclass(frozen=True, slots=True)
 class TargetWorkload:
-    """The distribution of pods that the fleet is expected to serve; counts are exact integers, never fractions."""
+    """The mix of pods that the cluster is expected to run, as exact integer counts."""
 
     items: tuple[TargetItem, ...]
 

@@ -1,4 +1,4 @@
-"""Costs of one request on all nodes, kept from decision to decision and re-scored only where something changed."""
+"""Caches a request's cost on every node between decisions, and rescores only the nodes that changed."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,17 +17,16 @@ INFEASIBLE = np.iinfo(np.int64).max // 2
 
 @dataclass(slots=True, eq=False)
 class Row:
-    """Cost and shared GPU of one request on every node.
+    """The cached cost of one request on every node, and the GPU chosen there if it requests a share.
 
     Attributes
     ----------
     snapshot : Snapshot
-        The one that the costs were read from. A row is worth nothing for another snapshot, even for a copy of this
-        one, since the copy's versions go their own way.
+        The snapshot that was scored. The row is invalid for any other, even a copy, because their versions diverge.
     ranked : ndarray of int64, shape (N,)
-        The same costs in the order of the nodes' tie ranks, so that the first of equals is the one wanted.
+        The costs in tie-breaking order, so that `argmin` finds the winner.
     version : int
-        Snapshot version up to which the row is right.
+        The snapshot version that the row reflects.
     """
 
     wanted: demands.Demand
@@ -38,12 +37,7 @@ class Row:
     version: int = -1
 
     def refresh(self, rule: Rule, tables_: tables.Tables) -> None:
-        """Re-score the nodes that changed since the row was last right.
-
-        Notes
-        -----
-        One comparison over N versions (3 us for 5,000 nodes) and the rule on the changed nodes.
-        """
+        """Rescore the nodes that changed since the last refresh. Finding them takes 3 us for 5,000 nodes."""
         if self.version == self.snapshot.version:
             return
         changed = np.flatnonzero(self.snapshot.changed > self.version)
@@ -51,7 +45,6 @@ class Row:
         self.version = self.snapshot.version
 
     def _score(self, rule: Rule, tables_: tables.Tables, nodes: NDArray[np.int64]) -> None:
-        """Score `nodes` anew."""
         fits = feasible.feasible(self.snapshot, self.wanted, nodes)
         self.cost[nodes] = INFEASIBLE
         self.gpu[nodes] = -1
@@ -62,7 +55,7 @@ class Row:
 
 
 def new_row(snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Row:
-    """Return a row that has scored nothing yet."""
+    """Return an empty cost cache for a request. Its first refresh scores all nodes."""
     nodes = len(snapshot.up)
     every = np.full(nodes, INFEASIBLE)
     return Row(wanted, snapshot, every, every.copy(), np.full(nodes, -1, dtype=np.int8))

@@ -1,4 +1,4 @@
-"""Which nodes can take one pod: the yes or no behind every rule."""
+"""The filter that precedes every scoring rule: which nodes can fit one pod."""
 
 import numpy as np
 from numpy.typing import NDArray
@@ -11,7 +11,7 @@ from scheduler.snapshot import demands, snapshots
 def feasible(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64]) -> NDArray[np.bool_]:
     """Return for each of `nodes` whether one pod fits there now, devices and all, shape (n,)."""
     ok = s.up[nodes] & (s.pods_free[nodes] >= 1)
-    if w.cpu_milli:  # what is free is negative where pods were resized beyond their node
+    if w.cpu_milli:  # Free CPU is negative on a node that resized pods have overcommitted.
         ok &= s.cpu_free[nodes] >= w.cpu_milli
     if w.memory_mib:
         ok &= s.memory_free[nodes] >= w.memory_mib
@@ -39,7 +39,7 @@ def feasible(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64])
 
 
 def usable(w: demands.Demand, nodes: NDArray[np.int64], width: int) -> NDArray[np.bool_]:
-    """Spread the eligible masks over one column per GPU, shape (n, width)."""
+    """Expand the eligible-GPU masks of `nodes` into a Boolean matrix of shape (n, width)."""
     bits = w.eligible[nodes, None] >> np.arange(width, dtype=np.uint32)[None, :] & np.uint32(1)
     return bits.astype(np.bool_)
 

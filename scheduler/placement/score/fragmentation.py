@@ -17,21 +17,21 @@ from scheduler.snapshot import topologies
 Ints = NDArray[np.int64]
 
 CHUNK = 1 << 21
-"""Elements of the largest temporary."""
+"""The maximum number of elements in a temporary array."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Fragmentation:
-    """A target compiled for a fleet.
+    """The expected workload as arrays, for computing how much of each node's free GPU capacity it cannot use.
 
     Attributes
     ----------
     cpu, milli, gpus, count : ndarray of int64, shape (M,)
-        Request of every target item and its pods. MIG items are left out: they have no milli-shares.
+        The request and the pod count of each kind of pod. MIG requests are omitted, because they have no milli-GPUs.
     access : ndarray of bool, shape (M, N)
-        Whether the item can use the node's GPUs: it takes GPUs, and of this model.
+        Whether that kind of pod requests GPUs and accepts the node's model.
     total : int
-        Pods of all items: values are in milli-GPU times this number.
+        The total pod count. Fragmentation values are milli-GPUs times this number.
     """
 
     cpu: Ints
@@ -42,13 +42,13 @@ class Fragmentation:
     total: int
 
     def of(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
-        """Return the fragmentation of node states, milli-GPU times `total`.
+        """Return each node's free GPU capacity that the expected pods cannot use, in milli-GPUs times `total`.
 
         Parameters
         ----------
         gpu_free : ndarray of int64, shape (n, G)
         cpu_free, nodes : ndarray of int64, shape (n,)
-            Node numbers say which target items may run there.
+            The node rows determine which expected pods may run there.
         """
         step = max(1, CHUNK // max(1, len(self.cpu) * gpu_free.shape[1]))
         if len(nodes) <= step:
@@ -90,7 +90,7 @@ class Fragmentation:
 
 
 def compile_fragmentation(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Fragmentation:
-    """Compile a target workload for a fleet; items that differ only in gang size are added up."""
+    """Compile the expected workload for a topology, merging equal requests and omitting MIG requests."""
     counts: dict[requests.PodRequest, int] = {}
     for item in wanted.items:
         if item.pod.kind is not requests.RequestKind.MIG:
@@ -128,6 +128,6 @@ def states_after(gpu_free: Ints, milli: int, gpus: int) -> Ints:
 
 
 def states_after_share(gpu_free: Ints, milli: int) -> Ints:
-    """Return the GPUs of every node after a shared pod took each of its GPUs in turn, shape (n, G, G)."""
+    """Return the free milli-GPUs that result from putting a share on each GPU of each node, shape (n, G, G)."""
     width = gpu_free.shape[1]
     return gpu_free[:, None, :] - milli * np.eye(width, dtype=np.int64)[None, :, :]

@@ -1,7 +1,7 @@
-"""What stock Kubernetes does: NodeResourcesFit's two packing strategies, and first fit.
+"""The scoring rules of stock Kubernetes: the two strategies of NodeResourcesFit, and first fit.
 
-Source: kube-scheduler 1.37 ``least_allocated.go`` and ``most_allocated.go``; resources are CPU, memory and, for pods that
-ask for them, GPUs, weight 1 each (its defaults with the extended resource added).
+They follow kube-scheduler 1.37's ``least_allocated.go`` and ``most_allocated.go``. CPU, memory and, if requested, GPUs
+each have weight 1, which is the default configuration plus the extended resource.
 """
 
 import numpy as np
@@ -15,7 +15,7 @@ Ints = NDArray[np.int64]
 
 
 def least_allocated(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
-    """Most room left, in per cent of each resource."""
+    """Prefer the nodes with the highest mean percentage of resources left free after placing the pod."""
     total = np.zeros(len(nodes), dtype=np.int64)
     resources = _resources(s, w, nodes)
     for capacity, left in resources:
@@ -24,7 +24,7 @@ def least_allocated(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, 
 
 
 def most_allocated(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
-    """Least room left, in per cent of each resource."""
+    """Prefer the nodes with the highest mean percentage of resources allocated after placing the pod."""
     total = np.zeros(len(nodes), dtype=np.int64)
     resources = _resources(s, w, nodes)
     for capacity, left in resources:
@@ -33,7 +33,7 @@ def most_allocated(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, n
 
 
 def first_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
-    """The first node that fits and its first sufficient GPU, as DRA's structured allocator searches."""
+    """Prefer the first node, and for a share its first GPU that fits, as DRA's structured allocator does."""
     if w.kind is not requests.RequestKind.SHARE:
         return nodes.astype(np.int64), np.full(len(nodes), -1, dtype=np.int8)
     enough = feasible.usable(w, nodes, s.gpu_free.shape[1]) & (s.gpu_free[nodes] >= w.gpu_milli)
@@ -41,7 +41,7 @@ def first_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes:
 
 
 def _resources(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> list[tuple[Ints, Ints]]:
-    """Return capacity and what is left after the pod, for each resource that counts."""
+    """Return per-node ``(capacity, free after placing the pod)`` for CPU, memory and, if requested, GPUs."""
     fleet = s.topology
     rows = [
         (fleet.cpu_milli[nodes], s.cpu_free[nodes] - w.cpu_milli),

@@ -1,4 +1,4 @@
-"""Free GPU of the fleet and its untouched machines by size, kept from decision to decision: what scarcity prices read."""
+"""Incrementally tracks the cluster's free GPU capacity and its empty nodes by size, for the scarcity price."""
 
 from dataclasses import dataclass
 
@@ -14,18 +14,18 @@ SIZES = 33
 
 @dataclass(slots=True, eq=False)
 class Openings:
-    """Totals of one snapshot, brought up to date from the nodes that changed.
+    """A snapshot's free GPU capacity and empty nodes, updated incrementally from the nodes that changed.
 
     Attributes
     ----------
     milli : ndarray of int64, shape (N,)
-        Free GPU milli of every node.
+        The free milli-GPUs of each node.
     opens : ndarray of bool, shape (N,)
-        Nodes whose GPUs are all wholly free.
+        The nodes whose GPUs are all entirely free.
     free : int
-        Free GPU milli of the fleet.
+        The free milli-GPUs of the cluster.
     whole : ndarray of int64, shape (33,)
-        Untouched machines by size.
+        The number of empty nodes, by GPU count.
     """
 
     snapshot: snapshots.Snapshot
@@ -36,7 +36,7 @@ class Openings:
     version: int = -1
 
     def refresh(self) -> None:
-        """Read the nodes that changed since the last time."""
+        """Update the totals from the nodes that changed since the last refresh."""
         s = self.snapshot
         if self.version == s.version:
             return
@@ -52,7 +52,7 @@ class Openings:
 
 
 def new_openings(snapshot: snapshots.Snapshot) -> Openings:
-    """Return totals that have read nothing yet."""
+    """Return zeroed totals for a snapshot. Their first refresh reads all nodes."""
     nodes = len(snapshot.up)
     return Openings(
         snapshot, np.zeros(nodes, dtype=np.int64), np.zeros(nodes, dtype=np.bool_), np.zeros(SIZES, dtype=np.int64)

@@ -1,22 +1,21 @@
-"""Our rule: the price of what a placement uses up, in nano-GPU (micro-GPU times a weight per mille).
+"""The default pod scoring rule, which prices the capacity that a placement uses up.
 
-Terms of a pod with GPUs; all are integers, floor divisions everywhere:
+Costs are in nano-GPUs (micro-GPUs times a weight in thousandths). All terms are integers, and all divisions round down:
 
-fragmentation  growth of the GPU that the target could not use (`fragmentation`, over the whole target)
-stranded       growth of the free GPU that the node's remaining CPU can't feed, at eight quantiles of CPU per GPU
-left           GPU left free on the node, in eighths: tightest fit
-open           the node had all its GPUs free
-value          worth lost by the GPUs touched: what requests of the target can still make of each residual, or of the
-               memory slices that partitions leave
-gpu_left       what is left on the shared GPU
-pressure       the pod takes a GPU model on which other demand insists, or a node of a multi-node NVLink fabric
-left_cpu       for pods without GPUs: free GPU of the node, in eighths
-bandwidth      GPUs of a pod of several, times the share by which their best ring here falls short of the fleet's best
-scarcity       see `opening_prices`: grows as untouched machines run short; the only term that reads the whole fleet
+fragmentation  the increase in GPU capacity that the whole expected workload cannot use
+stranded       the increase in free GPUs that lack the CPU to be used, at eight quantiles of CPU per GPU
+left           the GPUs left free on the node, divided by 8, which favours a tight fit
+open           whether all GPUs of the node were free
+value          the value to the expected workload that the pod's GPUs, or their MIG slices, lose
+gpu_left       the fraction left free on a shared GPU
+pressure       the use of a GPU model that other pods require, or of a node in a multi-node NVLink fabric
+left_cpu       for pods without GPUs, the node's free GPUs divided by 8
+bandwidth      a multi-GPU pod's GPUs, times the fraction by which their ring is slower than the cluster's best
+scarcity       grows as empty nodes run short (`opening_prices`); the only term that depends on the whole cluster
 
-FGD asks what a node can no longer serve; the prices ask what the pod's room could have been sold for. The scarcity price
-is what makes the weights safe: without it the price of opening a machine has to be exact, with it any weight can move by
-a third (see docs/adr).
+FGD measures what a node can no longer run, whereas the prices measure what else the capacity could have been used for.
+The scarcity price makes the weights robust. Without it the weight `open` must be exact, and with it any weight can vary
+by a third (see ADR 3).
 """
 
 import numpy as np
@@ -54,7 +53,7 @@ def opportunity_cost(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand,
 
 
 def stranded(t: tables.Tables, cpu: Ints, free: Ints) -> Ints:
-    """Return the free GPU that the CPU can't feed, micro-GPU, mean over the quantiles."""
+    """Return each node's free micro-GPUs for which it has too little free CPU, averaged over the workload's quantiles."""
     kappa = t.prices.kappa
     if not len(kappa):
         return np.zeros_like(free)
@@ -69,14 +68,14 @@ def untouched(s: snapshots.Snapshot, nodes: Ints) -> NDArray[np.bool_]:
 
 
 def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
-    """Return the scarcity price of opening an untouched machine, nano-GPU by machine size.
+    """Return the scarcity price of using an empty node, in nano-GPUs, by the node's GPU count.
 
     Notes
     -----
-    For each size that the target needs whole: let D be its share of the GPU demand, F the free GPU of the fleet and E
-    the GPU in untouched machines of that size. As long as D F is well below E there are enough of them; as it comes
-    near, each one opened turns a whole-machine pod away later. The price is ``(D F / E) ** 4`` of a GPU times the
-    weight: nothing while they are plenty, steep when they run short, and smooth between.
+    For each node size that expected pods need whole, let D be those pods' fraction of the GPU demand, F the cluster's
+    free GPUs, and E the GPUs in empty nodes of that size. As D F approaches E, each empty node that is used blocks a
+    later whole-node pod. The price is ``(D F / E) ** 4`` GPUs times the weight, so it is negligible while empty nodes
+    are plentiful and rises smoothly but steeply as they run short.
     """
     fleet = s.topology
     every = np.arange(len(fleet.nodes))
@@ -85,7 +84,7 @@ def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
 
 
 def prices_of(t: tables.Tables, free: int, whole: Ints) -> dict[int, int]:
-    """Return the scarcity prices for `free` GPU milli in the fleet and ``whole[size]`` untouched machines of each size."""
+    """Return the price of using an empty node of each size, given `free` milli-GPUs and ``whole[size]`` empty nodes."""
     if not t.prices.whole or not t.weights["scarcity"]:
         return {}
     return {
@@ -95,7 +94,7 @@ def prices_of(t: tables.Tables, free: int, whole: Ints) -> dict[int, int]:
 
 
 def opening_price(weight: int, share: int, free: int, untouched_milli: int) -> int:
-    """Return one scarcity price, nano-GPU; `share` per 1024, `free` and `untouched_milli` in milli-GPU."""
+    """Return the price of using an empty node, in nano-GPUs. `share` is a fraction of 1024, and amounts are milli-GPUs."""
     scarcity = min(1024, share * free // max(1, untouched_milli))
     return int(weight * (scarcity**4 * MICRO >> 40))
 
@@ -109,7 +108,7 @@ def _fragmentation(t: tables.Tables, free: Ints, cpu: Ints, after: Ints, w: dema
 
 
 def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
-    """Return by how many per mille the best ring on each node falls short of the best of the fleet."""
+    """Return how far the pod's ring bandwidth on each node is below the cluster's best, in thousandths."""
     if w.gpus < 2:
         return np.zeros(len(nodes), dtype=np.int64)
     best = np.full(len(nodes), t.rings.best(w, s.topology), dtype=np.int64)
@@ -119,7 +118,7 @@ def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes
 
 
 def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints) -> Ints:
-    """Price bandwidth, fragmentation and value of whole GPUs."""
+    """Return the sum of the weighted bandwidth, fragmentation and value terms of a whole-GPU pod on each node."""
     value = t.prices.residual
     cost = np.full(len(nodes), t.weights["value"] * w.gpus * int(value[snapshots.FULL] - value[0]), dtype=np.int64)
     cost += t.weights["bandwidth"] * 1000 * w.gpus * _shortfall(t, s, w, nodes)
@@ -130,7 +129,7 @@ def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Int
 def _share(
     t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints
 ) -> published.Costs:
-    """Price every GPU for a shared pod and return the cheapest, lowest index first."""
+    """Return the cost and the index of each node's cheapest GPU for a share. Ties go to the lowest index."""
     width = free.shape[1]
     left = np.maximum(free - w.gpu_milli, 0)
     value = t.prices.residual
@@ -143,7 +142,7 @@ def _share(
 
 
 def _cpu_only(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
-    """Price a pod without GPUs: what its CPU takes away from the node's GPUs."""
+    """Return the cost of a CPU-only pod on each node, based on the free GPUs that it would leave short of CPU."""
     free = s.gpu_free[nodes].astype(np.int64)
     total, cpu = free.sum(axis=1), s.cpu_free[nodes]
     cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, total) - stranded(t, cpu, total))
@@ -152,7 +151,7 @@ def _cpu_only(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes:
 
 
 def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
-    """Price MIG partitions: the worth lost by the GPUs that carry them, where the device rule would put them."""
+    """Return the cost of a MIG pod on each node, including the value lost by the GPUs that would carry its partitions."""
     lost, cut = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
     for number, shape in enumerate(s.topology.shapes):
         here = np.flatnonzero(s.topology.shape[nodes] == number)
@@ -169,9 +168,9 @@ def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes
 def _instances(
     worth: Ints, masks: Ints, losses: Ints, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints
 ) -> tuple[Ints, Ints]:
-    """Put a pod's instances on nodes of one shape; return the worth lost, micro-GPU, and the GPUs newly cut.
+    """Simulate placing a pod's MIG instances on nodes of one shape, in the order of `partitions.choose`.
 
-    The order is that of ``partitions.choose``: a GPU that is cut already, the least loss there, the lowest GPU.
+    Return, per node, the value lost in micro-GPUs and the number of newly partitioned GPUs.
     """
     used = s.slices_used[nodes].astype(np.int64)
     gpus, every = np.arange(used.shape[1])[None, :], np.arange(len(nodes))

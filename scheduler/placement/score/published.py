@@ -20,7 +20,7 @@ GPU_SCALE = 8_000
 
 
 def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArray[np.int8]:
-    """Return the GPU with the least sufficient residual, lowest index first; -1 for pods that share none."""
+    """Return each node's fullest GPU that fits the share, lowest index first, or -1 if the pod requests no share."""
     if w.kind is not requests.RequestKind.SHARE:
         return np.full(len(nodes), -1, dtype=np.int8)
     free = s.gpu_free[nodes].astype(np.int64)
@@ -29,14 +29,14 @@ def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArr
 
 
 def best_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Least CPU and GPU left over. (The study's rescaling over all nodes does not change which node is best.)"""
+    """Prefer the nodes with the least CPU and GPU left. The study's rescaling is omitted, as it keeps the best node."""
     free = s.gpu_free[nodes].sum(axis=1, dtype=np.int64)
     left = 100 * (s.cpu_free[nodes] - w.cpu_milli) + 1600 * (free - w.total_gpu_milli)
     return -((100 * 2 * CPU_SCALE - left) // (2 * CPU_SCALE)), best_fit_gpu(s, w, nodes)
 
 
 def dot_product(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Smallest dot product of what is free and what is asked."""
+    """Prefer the nodes with the smallest dot product of free and requested resources."""
     free = s.gpu_free[nodes].sum(axis=1, dtype=np.int64)
     scale = CPU_SCALE * CPU_SCALE
     product = s.cpu_free[nodes] * w.cpu_milli + free * w.total_gpu_milli * (scale // GPU_SCALE**2)
@@ -44,7 +44,7 @@ def dot_product(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, node
 
 
 def clustering(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Pods of one kind together: shares with shares, k-GPU pods with k-GPU pods."""
+    """Prefer nodes that already run the same kind of pod: shares with shares, and k-GPU pods with k-GPU pods."""
     if w.kind is requests.RequestKind.CPU:
         return np.zeros(len(nodes), dtype=np.int64), best_fit_gpu(s, w, nodes)
     hosted = s.tags[nodes] > 0
@@ -56,7 +56,7 @@ def clustering(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes
 
 
 def packing(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Used GPUs before free ones, used nodes before untouched ones."""
+    """Prefer partly used GPUs to free ones, and partly used nodes to empty ones."""
     gpu = best_fit_gpu(s, w, nodes)
     if w.kind is requests.RequestKind.CPU:
         return np.zeros(len(nodes), dtype=np.int64), gpu
@@ -78,7 +78,7 @@ def packing(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: I
 
 
 def fgd(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Least growth of fragmentation, on the published scale of 0..99."""
+    """Prefer the nodes whose fragmentation grows least (Fragmentation Gradient Descent), on its scale of 0..99."""
     free, cpu = s.gpu_free[nodes].astype(np.int64), s.cpu_free[nodes]
     if w.kind is not requests.RequestKind.SHARE:
         after = fragmentation.states_after(free, snapshots.FULL, w.gpus)[:, None]
@@ -93,11 +93,11 @@ def fgd(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints)
 
 
 def random(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Costs:
-    """Any node and any GPU: a hash of the seed, the snapshot's version and the node orders the nodes.
+    """Rank nodes and GPUs pseudo-randomly, by a hash of the seed, the snapshot's version and the node.
 
-    A hash rather than a generator, so that asking twice in one state gives one answer.
+    Unlike a random generator, a hash gives the same result for repeated calls in the same state.
     """
-    cost = tables.mix(t.seed, s.version, nodes) >> np.uint64(2)  # below rows.INFEASIBLE
+    cost = tables.mix(t.seed, s.version, nodes) >> np.uint64(2)  # Stay below `cost_rows.INFEASIBLE`.
     if w.kind is not requests.RequestKind.SHARE:
         return cost.astype(np.int64), np.full(len(nodes), -1, dtype=np.int8)
     width = s.gpu_free.shape[1]

@@ -1,4 +1,4 @@
-"""How fast a lone pod's GPUs could talk on every node: the best ring that its free GPUs offer."""
+"""Looks up the best ring bandwidth that each node's free GPUs offer to a standalone pod."""
 
 from dataclasses import dataclass
 
@@ -31,12 +31,10 @@ class Rings:
     sizes: Ints
 
     def best(self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False) -> int:
-        """Return the widest ring that the empty fleet has for one pod, MB/s; 0 if there is nothing to choose.
+        """Return the best ring bandwidth for one pod in the empty cluster, in MB/s, or 0 for fewer than two GPUs.
 
-        Notes
-        -----
-        One look per shape: the eligible GPUs of a shape are the same on all of its machines that take the pod. Machines
-        count if their links are known, or with `unknown` if they are not.
+        One node per shape is checked, because all allowed nodes of a shape have the same eligible GPUs. If `unknown` is
+        set, only nodes with unknown links count, and otherwise only the others.
         """
         if wanted.gpus < 2:
             return 0
@@ -46,7 +44,7 @@ class Rings:
         return max((int(self._at(fleet, n, wanted, int(fleet.all_gpus[n]))) for n in first.tolist()), default=0)
 
     def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return the widest ring for one pod on each of `nodes` now, MB/s, shape (n,); nodes without room have none."""
+        """Return the pod's best ring bandwidth on each of `nodes`, in MB/s, or 0 where too few GPUs are free."""
         fleet = s.topology
         shape = fleet.shape[nodes]
         free = (s.free_mask[nodes] & wanted.eligible[nodes] & fleet.all_gpus[nodes]).astype(np.int64)
@@ -62,7 +60,7 @@ class Rings:
 
 
 def compile_rings(fleet: topologies.Topology) -> Rings:
-    """Flatten the tables of all shapes of a fleet; shapes without GPUs have one entry, 0."""
+    """Concatenate the ring bandwidth tables of all node shapes. A shape without GPUs has the single entry 0."""
     tables = [
         shape.peak_table.astype(np.int64).ravel() if shape.gpus else np.zeros(1, dtype=np.int64)
         for shape in fleet.shapes

@@ -1,4 +1,4 @@
-"""Everything that rules read besides the snapshot: target tables, prices, weights, seed."""
+"""The inputs of scoring rules besides the snapshot: workload tables, prices, weights and the random seed."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Tables:
-    """Integer tables of one policy, target workload and fleet.
+    """The precomputed integer tables that scoring rules read, for one policy, expected workload and topology.
 
     Attributes
     ----------
@@ -48,7 +48,6 @@ class Tables:
 def compile_tables(
     fleet: topologies.Topology, wanted: targets.TargetWorkload, weights: Mapping[str, int], seed: int
 ) -> Tables:
-    """Compile the tables of one policy."""
     popular = fragmentation.compile_fragmentation(fleet, wanted.popular())
     return Tables(
         popular=popular,
