@@ -1,1 +1,1 @@
-"""What claims ask for, in the terms of a plan, and the devices of a plan in the terms of claims."""
+"""Translates ResourceClaims into the engine's pod requests, and the chosen devices back into claim allocations."""

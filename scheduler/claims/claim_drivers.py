@@ -1,8 +1,9 @@
-"""Whose devices a claim asks for: those that Muster plans, or another driver's, which kube-scheduler allocates.
+"""Decides whether Muster or kube-scheduler allocates a claim, and accounts for the devices of other DRA drivers.
 
-A claim of another driver beside ours (an IMEX channel, a NIC of dranet) is left to kube-scheduler on the node that the pod is
-pinned to. The plan takes only nodes that publish such devices, and puts no more pods on a node than these suffice for.
-A claim is allocated once and whole, so where one asks for GPUs and for NICs of `vendors.NICS`, Muster allocates both.
+kube-scheduler allocates a claim of another driver (an IMEX channel, a dranet NIC) on the node that the pod is pinned
+to. So Muster uses only nodes that publish such devices, and places no more pods on a node than its devices can serve.
+
+A claim is allocated once and as a whole. If it requests both GPUs and NICs of `vendors.NICS`, Muster allocates both.
 """
 
 import functools
@@ -22,11 +23,11 @@ Specs = Mapping[str, claims.Spec]
 Classes = Mapping[str, device_classes.DeviceClass]
 
 TOO_FEW = "nodes that publish too few devices of class "
-"""Begins the reason why such nodes are closed to a pod."""
+"""The prefix of the message that explains why such nodes are excluded for a pod."""
 
 
 def planned(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
-    """Return whether a request is for devices that Muster plans; None while its class is not known, or not understood."""
+    """Return whether Muster allocates the request's devices, or None if its class is missing or cannot be evaluated."""
     if request.device_class not in classes:
         return None
     selectors = device_classes.selectors_of(request, classes)
@@ -45,7 +46,8 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
             return None
     if is_passthrough or not named:
         return False
-    # Of these drivers only whole devices are planned. Where no other kind suits either, they may be still to come.
+    # Muster plans only whole devices of these drivers. If no other device matches either, assume that the whole devices
+    # are not published yet.
     return not supply(kind_of(request), classes, catalog).each
 
 
@@ -66,12 +68,12 @@ def _is_for_nics(request: claims.Request, classes: Classes, catalog: device_cata
 
 
 def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:
-    """Return the claims that Muster plans, and those that it leaves to kube-scheduler.
+    """Split claims into those that Muster allocates and those that kube-scheduler allocates.
 
     Raises
     ------
     RequestError
-        One claim asks for devices of both, other than NICs of a network driver.
+        One claim mixes Muster's devices with another driver's, other than NICs of a supported network driver.
     """
     left: dict[str, claims.Spec] = {}
     for name, spec in specs.items():
@@ -88,7 +90,7 @@ def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tu
 
 
 def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: claims.Request) -> str:
-    """Say why a claim for devices of Muster's and of another driver is refused, and what to write instead."""
+    """Return the error message, with a remedy, for a claim that mixes Muster's devices with another driver's."""
     remedy, other = "use a claim for each driver", foreign[0]
     if spec.constraints:
         remedy += "; no constraint can then tie the devices of one to those of the other"
@@ -104,16 +106,17 @@ def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Where the devices of other drivers suffice for a pod.
+    """The placement constraints that follow from a pod's claims for other drivers' devices.
 
     Attributes
     ----------
     closed : tuple of Requirement
-        Nodes that lack such devices, by their class.
+        For each device class, a requirement that excludes the nodes with too few devices.
     most : int
-        How many pods of its kind every other node can have, 0 for any.
+        The maximum number of such pods per node, or 0 for no limit.
     resources : tuple of (str, int)
-        The devices of single nodes that it takes: so many are left to the pods of other gangs. Sorted.
+        The node-local devices that the pod uses, as sorted countable resources, so that other gangs cannot count on
+        them.
     """
 
     closed: tuple[node_admission.Requirement, ...] = ()
@@ -123,7 +126,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class DeviceKind:
-    """What decides which devices suit a request."""
+    """The fields of a device request that determine which devices match it."""
 
     device_class: str
     selectors: tuple[str, ...] = ()
@@ -133,27 +136,28 @@ class DeviceKind:
 
 @dataclass(frozen=True, slots=True)
 class Supply:
-    """The devices of other drivers that suit a kind of request.
+    """The devices of other drivers that match a kind of request.
 
     Attributes
     ----------
     counts : mapping of node to int
-        `device_catalog.MANY` where they suffice for any number of pods; empty where it is kube-scheduler's to judge.
+        `device_catalog.MANY` means enough for any number of pods. The mapping is empty if only kube-scheduler can
+        evaluate the request.
     devices : mapping of node to set of (driver, device)
     groups : tuple of ForeignDevices
-        Those that have such devices.
+        The groups that contain matching devices.
     each : int
-        What the richest node has, with the tainted ones.
+        The largest count on any node, including tainted devices.
     resource : str
-        What the machine counts them as; "" where it does not.
+        The resource name under which the decision machine counts the devices, or "" if it does not.
     tainted : bool
-        Taints keep the request from some devices.
+        Whether untolerated taints exclude some devices.
     divided : tuple of SharedDevice
-        Those that have consumable capacity, or are shared and take counters.
+        The devices that have consumable capacity, or are shared and consume counters.
     able : mapping of node to int, or None
-        How many could serve the request if they were free; None unless all are `divided`.
+        How many devices could serve the request if they were free. None unless all are in `divided`.
     shares : tuple of Shares
-        What the machine then counts in the place of `resource`.
+        In that case, the amounts that the decision machine counts instead of `resource`.
     """
 
     counts: Mapping[str, int]
@@ -168,16 +172,16 @@ class Supply:
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
-    """Return the kind of a request that has no alternatives."""
+    """Return the class, selectors, tolerations and capacity of a request without alternatives, as a hashable key."""
     tolerations = node_selection.device_tolerations(request.tolerations)
     return DeviceKind(request.device_class, request.selectors, tolerations, request.capacity)
 
 
 def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> Limits:
-    """Return where a pod finds what its claims ask of other drivers.
+    """Translate a pod's claims for other drivers' devices into excluded nodes, a pod limit per node, and resources.
 
-    Devices that belong to no node, or are shared without a capacity, suffice for any number of pods on the nodes that can
-    use them.
+    Devices that belong to no node, or are shared without a capacity, serve any number of pods on the nodes that can use
+    them.
     """
     wanted: Counter[tuple[DeviceKind, bool]] = Counter()
     closed: list[node_admission.Requirement] = []
@@ -189,9 +193,8 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
         elif request.admin:
             continue
         elif (there := supply(kind_of(request), classes, catalog)).able is not None:
-            lacking = {
-                node for node in there.counts if there.able.get(node, 0) < request.count
-            }  # each is another device
+            # Each share must be on a different device.
+            lacking = {node for node in there.counts if there.able.get(node, 0) < request.count}
             closed += _closed(lacking, request.device_class, there.tainted)
             resources.update({shares.resource: shares.takes * request.count for shares in there.shares})
         else:
@@ -215,7 +218,7 @@ def _lacking(there: Supply, count: int) -> set[str]:
 
 
 def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_admission.Requirement]:
-    """Yield that some nodes lack the devices of a class, if any do."""
+    """Yield a requirement that excludes `nodes` for lacking devices of the class `name`, unless `nodes` is empty."""
     if nodes:
         why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
         yield node_admission.excluding(sorted(nodes), why, causes.Source.OTHER_DEVICES)
@@ -270,7 +273,8 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, cata
     plain = DeviceKind(kind.device_class)
     every = there.divided if kind == plain else supply(plain, classes, catalog).divided
     capacities = device_shares.of_capacities(kind.device_class, every, divided, asked)
-    # Of fewer devices only requests of this kind count: no eviction would free what others hold under another name.
+    # On a subset of the class's devices, count only requests of this kind. No eviction would free what other pods hold
+    # under another resource name.
     own = device_shares.of_capacities(called, divided, divided, asked) if len(divided) < len(every) else ()
     shares = (
         *capacities,
@@ -291,7 +295,7 @@ def _divided(
 
 
 def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:
-    """Return whether a device suits, None where that can't be evaluated here."""
+    """Return whether a device matches all CEL selectors, or None if Muster cannot evaluate them."""
     try:
         return all(cel.compile_expression(text).holds(device) for text in selectors)
     except cel_device.CelError:

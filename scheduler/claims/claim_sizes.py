@@ -1,4 +1,4 @@
-"""Drivers that prepare a claim only if it has all devices of its node, as Google's does with TPU chips."""
+"""Supports drivers that prepare a claim only if it has all devices of its node, such as Google's TPU driver."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -9,12 +9,12 @@ from scheduler.model.resource_slices import vendors
 
 
 def narrowed(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> list[needs.Need]:
-    """Return needs without the nodes whose driver demands another number of devices in one claim.
+    """Return the needs with those nodes excluded whose driver requires a different number of devices per claim.
 
     Raises
     ------
     RequestError
-        That leaves no node (`passing`).
+        No node remains. The error is transient (`passing`).
     """
     sizes = {row: size for row, shape in enumerate(catalog.shapes) if (size := _claim_size(shape))}
     return [_narrowed(need, wanted, sizes, catalog) if sizes and need.kind == "gpu" else need for need in wanted]

@@ -1,7 +1,7 @@
-"""Constraints of claims: devices that agree, or differ, in an attribute.
+"""Translates the `matchAttribute` and `distinctAttribute` constraints of claims into constraints for the engine.
 
-Where every choice that a plan can make fulfils a constraint, nothing is left to do. Otherwise the plan chooses devices that
-fulfil it, by the attributes that the engine knows. A constraint on only some GPUs of a pod is left to `gpu_layouts`.
+A constraint that every possible choice of devices satisfies is dropped. The engine enforces the others, for the
+attributes that it supports. `gpu_layouts` handles constraints on only some of a pod's GPUs.
 """
 
 from collections import Counter
@@ -16,15 +16,15 @@ from scheduler.model.devices import WHOLE_GPU_MILLI
 from scheduler.objects import claims, device_classes, node_devices, resource_slices
 
 PLANNED = {"pcieRoot": "pcie_root", "numaNode": "numa", "productName": "model", "parentUUID": "gpu"}
-"""Published attributes with the names that `requests.DEVICE_ATTRIBUTES` has for them."""
+"""Maps each supported ResourceSlice attribute to its name in `requests.DEVICE_ATTRIBUTES`."""
 
 Devices = tuple[str, bool, int, int]
-"""Attribute, whether devices differ in it, and the numbers of GPUs and NICs that it is about."""
+"""A constraint's attribute, whether it is a distinct constraint, and the numbers of GPUs and NICs that it covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Narrowing:
-    """A constraint that not every choice of devices fulfils, with the needs that it is about."""
+    """A claim constraint that actually restricts the choice of devices, with the device requests that it covers."""
 
     claim: str
     constraint: Mapping[str, Any]
@@ -37,19 +37,19 @@ class Narrowing:
 
     @property
     def distinct(self) -> bool:
-        """Return whether the devices have to differ in it."""
+        """Return whether this is a `distinctAttribute` constraint."""
         return bool(self.constraint.get("distinctAttribute"))
 
 
 def of(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> tuple[requests.DeviceConstraint, ...]:
-    """Return what the engine has to keep to so that a pod's devices fulfil the constraints of its claims.
+    """Translate the constraints of a pod's claims into the `DeviceConstraint` values that the engine enforces.
 
     Raises
     ------
     RequestError
-        A constraint is about an attribute that plans do not know, or about some of the pod's NICs or partitions only.
+        A constraint uses an unsupported attribute, or covers only some of the pod's NICs or partitions.
     """
     every = _narrowing(specs, wanted, catalog)
     apart = _apart(every, wanted)
@@ -82,7 +82,7 @@ def of(
 def for_layouts(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> list[Narrowing]:
-    """Return the constraints that `of` leaves out: a layout has to say which GPUs suit for each request."""
+    """Return the GPU constraints that the engine cannot enforce, which `of` omits and `gpu_layouts` must resolve."""
     return _apart(_narrowing(specs, wanted, catalog), wanted)
 
 
@@ -99,7 +99,7 @@ def _narrowing(
 
 
 def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
-    """Return those on GPUs alone that the engine can't keep to, where any is about only some GPUs of the pod."""
+    """Return the GPU-only constraints that the engine cannot enforce. There are none unless one covers only some GPUs."""
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     if any(need.kind == "mig" or not need.claim for need in gpus):
         return []
@@ -115,7 +115,7 @@ def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Nar
 
 
 def _are_equal_sets(some: Sequence[Narrowing], gpus: Sequence[needs.Need]) -> bool:
-    """Return whether constraints deal whole GPUs that are alike to equal sets, the same ones for each attribute."""
+    """Return whether the match constraints split identical whole GPUs into equal-sized sets, the same for all attributes."""
     sets = {each.concerned for each in some}
     return (
         not any(each.distinct for each in some)
@@ -131,12 +131,13 @@ def _are_equal_sets(some: Sequence[Narrowing], gpus: Sequence[needs.Need]) -> bo
 def with_attributes(
     name: str, spec: claims.Spec, classes: needs.Classes, catalog: device_catalog.Catalog
 ) -> claims.Spec:
-    """Return a claim whose requests select no device that lacks the attribute of a constraint: it could not fulfil it.
+    """Return the claim with added selectors that exclude devices lacking an attribute that its constraints use.
 
     Raises
     ------
     RequestError
-        No device of a request has the attribute (`passing`), or the claim computes it by itself.
+        No matching device has the attribute, which is transient (`passing`), or it is one of the claim's derived
+        attributes.
     """
 
     def narrowed(request: claims.Request, only: bool = True) -> claims.Request:
@@ -162,11 +163,11 @@ def with_attributes(
 
 
 def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catalog.Catalog) -> set[bool]:
-    """Return whether the devices that some selectors mean have an attribute: both answers where they differ."""
+    """Return a set with True if any matching device has the attribute, and with False if any lacks it."""
     try:
         match = catalog.match(device_catalog.DeviceFilter(selectors))
     except device_catalog.SelectorError:
-        return set()  # `needs` says what is wrong with them
+        return set()  # `needs` reports the invalid selectors.
     domain, _, short = attribute.rpartition("/")
     return {
         short in shape.devices[device].seen.attributes.get(domain or shape.driver, {})
@@ -180,7 +181,7 @@ def _attribute(constraint: Mapping[str, Any]) -> str:
 
 
 def on_one_gpu(specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need]) -> bool:
-    """Return whether a pod asks for partitions of several profiles and no other GPUs, all with the same parent."""
+    """Return whether a pod's only GPU requests are for several MIG profiles, constrained to one `parentUUID`."""
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     if {need.kind for need in gpus} != {"mig"} or len({need.sort for need in gpus}) == 1:
         return False
@@ -193,7 +194,7 @@ def on_one_gpu(specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need]) -
 
 
 def concerns(constraint: Mapping[str, Any], request: str) -> bool:
-    """Return whether a constraint is about a request, or an alternative of one."""
+    """Return whether a claim constraint applies to the named request or subrequest."""
     named = constraint.get("requests") or ()
     return not named or request in named or request.partition("/")[0] in named
 
@@ -205,7 +206,7 @@ def fulfilled(
     devices: Sequence[str],
     total: int,
 ) -> bool:
-    """Return whether all choices of `total` among some devices of a node fulfil a constraint."""
+    """Return whether every choice of `total` of a node's `devices` satisfies a claim constraint."""
     same, different = constraint.get("matchAttribute"), constraint.get("distinctAttribute")
     if not same and not different:
         return False
@@ -230,7 +231,7 @@ def value(shape: device_catalog.Shape, own: node_devices.NodeDevices, device: st
 def _devices(
     name: str, constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> Devices:
-    """Return what a constraint is about, as the engine knows it."""
+    """Convert a claim constraint to ``(engine attribute, distinct, GPUs, NICs)``, or raise if it is unsupported."""
     attribute = _attribute(constraint)
     planned = PLANNED.get(attribute.rpartition("/")[2])
     kinds = Counter(dict.fromkeys(("gpu", "mig", "nic"), 0))
@@ -247,7 +248,7 @@ def _devices(
 
 
 def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
-    """Return whether every choice on every node fulfils a constraint."""
+    """Return whether every possible choice of devices, on every node, satisfies a claim constraint."""
     attribute = _attribute(constraint)
     total = sum(need.count for need in concerned)
     possible = _possible(concerned, catalog, attribute)
@@ -257,9 +258,10 @@ def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], cata
 def _possible(
     concerned: Sequence[needs.Need], catalog: device_catalog.Catalog, attribute: str
 ) -> Iterator[tuple[device_catalog.Shape, node_devices.NodeDevices, list[str]]]:
-    """Yield the nodes that have enough devices for all concerned requests, with the devices that suit.
+    """Yield the nodes that have enough devices for each request in `concerned`, with the matching devices.
 
-    Nodes of one shape differ in identities only: one of them stands for all where another attribute is meant.
+    Nodes of one shape differ only in identity attributes, such as UUIDs. For any other attribute, one node represents
+    its shape.
     """
     matches = [(catalog.match(need.wanted).devices, need.count) for need in concerned]
     single = attribute.rpartition("/")[2] not in resource_slices.IDENTITIES

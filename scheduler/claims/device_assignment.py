@@ -1,4 +1,4 @@
-"""Allocation rows: the devices of a grant dealt to the requests of a pod's claims."""
+"""Builds the allocation results of a pod's claims by assigning each device of its grant to a request."""
 
 import itertools
 import math
@@ -25,16 +25,16 @@ from scheduler.placement.feasibility import matchings
 
 @dataclass(slots=True, eq=False)
 class _Deal:
-    """What is left of a grant.
+    """The devices of a grant that are not yet assigned to a request.
 
     Attributes
     ----------
     gpus, partitions, nics : list of str
-        Device names in the order in which they are dealt.
+        Device names, in the order in which they are assigned.
     accelerators : dict of kind to list of str
     share_ids : list of str
     matched : dict of (claim, request) to list of str
-        The GPUs of each request of a pod with a layout, which then has no `gpus`.
+        Each request's GPUs, if the pod has a `gpu_layouts.Layout`. `gpus` is empty in that case.
     """
 
     gpus: list[str]
@@ -45,13 +45,7 @@ class _Deal:
     matched: dict[tuple[str, str], list[str]] = field(default_factory=dict)
 
     def pile(self, need: needs.Need) -> list[str]:
-        """Return the devices of the kind that a need is about.
-
-        Raises
-        ------
-        RequestError
-            The grant has too few left.
-        """
+        """Return the mutable list of unassigned devices for a request, or raise `RequestError` if too few remain."""
         gpus = self.matched.get((need.claim, need.request), self.gpus)
         pile = {"gpu": gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
         pile = self.accelerators.get(need.sort, []) if pile is None else pile
@@ -62,24 +56,24 @@ class _Deal:
 
     @staticmethod
     def take(pile: list[str], suits: Callable[[str], bool]) -> str:
-        """Take the next device that suits, or else the next."""
+        """Remove and return the first device of `pile` that `suits` accepts, or the first device if it accepts none."""
         return pile.pop(next((place for place, name in enumerate(pile) if suits(name)), 0))
 
     def rest(self) -> list[str]:
-        """Return what no request asked for; accelerators are only counted in grants, so none of them is left over."""
+        """Return the unassigned GPUs, partitions and NICs. Grants only count accelerators, so none can be left over."""
         return [*self.gpus, *self.partitions, *self.nics]
 
 
 @dataclass(frozen=True, slots=True)
 class Granted:
-    """What a pod gets on its node.
+    """A pod's grant, with the extra data needed to turn it into allocation results.
 
     Attributes
     ----------
     share_ids : sequence of str
-        At least `most_shares` UUIDs; used for GPUs that are published for several allocations.
+        At least `most_shares` UUIDs, for GPUs that allow multiple allocations.
     taken : collection of str
-        Accelerators of the node that are held already; grants only count accelerators.
+        The node's accelerators that are already allocated. Grants only count accelerators and do not name them.
     """
 
     grant: claims.Holding
@@ -99,25 +93,25 @@ def assign(
     own: node_devices.NodeDevices,
     granted: Granted,
 ) -> dict[str, tuple[claims.Allocation, ...]]:
-    """Return the rows of every claim of a pod: together exactly the devices of its grant.
+    """Return the allocation results for each of a pod's claims, which together use exactly the devices of its grant.
 
     Parameters
     ----------
     specs : dict of claim name to Spec
-        From `pod_requests.asked`; the same that the request was made of.
+        The result of `pod_requests.asked` from which the pod's request was built.
     own : NodeDevices
-        The node of the grant.
+        The grant's node.
 
     Returns
     -------
-    dict of claim name to rows
-        GPUs in the grant's rank order over all claims. Claims without rows of ours, those of admin access and of other
-        drivers, are left out: kube-scheduler allocates them.
+    dict of claim name to allocations
+        GPUs follow the grant's rank order across all claims. Claims for admin access or for other drivers are omitted,
+        because kube-scheduler allocates them.
 
     Raises
     ------
     RequestError
-        The grant does not fit the requests, or a device does not suit: the fleet changed since it was planned (`passing`).
+        The grant no longer satisfies the requests because the cluster has changed. The error is transient (`passing`).
     """
     shape = catalog.shape(own)
     if shape is None:
@@ -135,14 +129,14 @@ def assign(
 
 @dataclass(frozen=True, slots=True)
 class _Node:
-    """A node with the claims for which its devices are dealt."""
+    """A node's published devices, together with the claims being allocated on it."""
 
     shape: device_catalog.Shape
     own: node_devices.NodeDevices
     specs: pod_requests.Specs
 
     def agrees(self, need: needs.Need, name: str, rows: Sequence[claims.Allocation]) -> bool:
-        """Return whether a device suits a need beside those that its claim has already."""
+        """Return whether a device matches a request's selectors and, together with `rows`, its claim's constraints."""
         if name not in self.shape.devices or not _selected(need, self.shape.devices[name].seen, self.own):
             return False
         for constraint in self.specs[need.claim].constraints:
@@ -154,16 +148,14 @@ class _Node:
 
 
 def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, tuple[claims.Allocation, ...]]:
-    """Deal devices to needs.
+    """Assign the devices of `deal` to the requests, and return the allocation results by claim.
 
-    Raises
-    ------
-    RequestError
+    Raise `RequestError` if a device is missing, left over, or violates a selector or constraint.
     """
     rows: dict[str, list[claims.Allocation]] = {name: [] for name in node.specs}
-    # A request that selects its very NIC has no choice, so the GPU that has to agree with it is dealt afterwards.
+    # A request for a specific NIC has no choice. Assign it before the GPU that must share an attribute with it.
     for need in sorted(wanted, key=lambda need: need.kind != "nic") if named_nics.differ(wanted) else wanted:
-        # The plan may be older than the node: a number that means all devices elsewhere means only some here.
+        # The node may have changed since planning, so that the count planned for `allocationMode: All` is now wrong.
         if node.own.topology.name in need.closed:
             raise needs.RequestError(need.where, "other devices match on this node than the plan has", passing=True)
         own_rows, pile = rows[need.claim], deal.pile(need)
@@ -187,11 +179,9 @@ def _selected(need: needs.Need, device: cel_device.Device, own: node_devices.Nod
 
 
 def _holds(text: str, device: cel_device.Device, own: node_devices.NodeDevices) -> bool:
-    """Return whether a selector holds for a device of a node.
+    """Evaluate a CEL selector on a device, supplying the node's own values, such as UUIDs, if it reads them.
 
-    Raises
-    ------
-    CelError
+    Raise `CelError` if the evaluation fails.
     """
     expression = cel.compile_expression(text)
     try:
@@ -206,7 +196,7 @@ def _dealt(
     wanted: Sequence[needs.Need],
     layouts: Sequence[gpu_layouts.Layout],
 ) -> _Deal:
-    """Lay a grant out by device names."""
+    """Convert a grant's masks into lists of device names that are ready to be assigned to requests."""
     machine, grant = node.own.topology, granted.grant
     gpus = [] if grant.partitions else [machine.gpus[index].name for index in grant.gpus]
     for need in () if layouts else wanted:
@@ -234,11 +224,9 @@ def _dealt(
 def _matched(
     node: _Node, gpus: Sequence[str], milli: int, layouts: Sequence[gpu_layouts.Layout]
 ) -> dict[tuple[str, str], list[str]]:
-    """Return the GPUs of each request, by the layout that a grant was planned for.
+    """Map each ``(claim, request)`` to its GPUs, using the first layout that the granted GPUs satisfy.
 
-    Raises
-    ------
-    RequestError
+    Raise `RequestError` if they satisfy none.
     """
 
     def suits(name: str, load: gpu_layouts.Load) -> bool:
@@ -265,12 +253,7 @@ def _matched(
 def _partitions(
     machine: nodes.NodeTopology, grant: claims.Holding, wanted: Sequence[needs.Need]
 ) -> list[claims.Partition]:
-    """Return the partitions of a grant, which only has their slices.
-
-    Raises
-    ------
-    ClaimError
-    """
+    """Resolve a grant's slice masks into MIG partitions of the requested profiles, or raise `ClaimError`."""
     profiles = [each for need in wanted if need.kind == "mig" for each in need.sort.split(devices.BESIDE) * need.count]
     places = list(grant.partitions)
     if len(set(profiles)) < 2 or not places:
@@ -284,7 +267,7 @@ def _partitions(
         ]
         for profile in profiles
     }
-    # Profiles can have the same slices, as 3g and 4g do, so a place may suit several.
+    # Profiles such as 3g and 4g can use the same slices, so one mask may match several.
     each = (itertools.combinations(possible[profile], count) for profile, count in Counter(profiles).items())
     for picks in itertools.product(*each):
         parts = [part for pick in picks for part in pick]
@@ -296,7 +279,7 @@ def _partitions(
 def _row(
     need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str, share_ids: list[str]
 ) -> claims.Allocation:
-    """Return the row of one device."""
+    """Build the allocation result for one device, consuming one of `share_ids` if it allows multiple allocations."""
     share_id, consumed = "", {}
     if shape.devices[name].seen.multiple:
         if not share_ids:
@@ -311,13 +294,13 @@ def _row(
 
 
 def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Iterator[tuple[str, int]]:
-    """Yield what a need takes of the capacities of a device, as kube-scheduler would count it, in whole units."""
+    """Yield how much of each device capacity a request consumes, as kube-scheduler counts it, rounded up."""
     taken = request_policies.consumed(device.divided, need.consumed) or {}
     return ((name, math.ceil(amount)) for name, amount in taken.items() if amount)
 
 
 def _check_suits(need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str) -> None:
-    """Check a device against the selectors of its class and request."""
+    """Raise `RequestError` unless the node publishes the device and it matches the class and request selectors."""
     device = shape.devices.get(name)
     if device is None:
         raise needs.RequestError(need.where, f"node {own.topology.name} does not publish {name}", passing=True)
@@ -338,7 +321,7 @@ def _check_constraints(
     own: node_devices.NodeDevices,
     rows: Sequence[claims.Allocation],
 ) -> None:
-    """Check the exact devices of a claim against its constraints."""
+    """Raise `RequestError` if the devices allocated to a claim violate one of its constraints."""
     for constraint in rules:
         concerned = [row.device for row in rows if constraints.concerns(constraint, row.request)]
         if concerned and not constraints.fulfilled(constraint, shape, own, concerned, len(concerned)):

@@ -1,7 +1,7 @@
-"""All distinct devices that the fleet publishes, and which of them an expression selects.
+"""A catalog of the distinct devices in the cluster's ResourceSlices, and of which devices match a selector.
 
-A plan knows GPU models and MIG profiles and not single devices. What a selector means to it is found by evaluating the
-selector on every device of every shape of machine; each answer is kept.
+The engine works with GPU models and MIG profiles instead of selectors. To translate a selector, the catalog evaluates
+it on every device of every node shape, and caches the result.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -20,7 +20,10 @@ Taints = tuple[tuple[str, resource_slices.DeviceTaint], ...]
 
 
 class SelectorError(ValueError):
-    """A selector can't be used; `expression` is the one at fault. `of_nic`: a network driver's NIC lacks what it reads."""
+    """The CEL selector `expression` cannot be compiled or evaluated.
+
+    `of_nic` is true if it failed because a network driver's NIC lacks an attribute.
+    """
 
     def __init__(self, expression: str, problem: str, of_nic: bool = False) -> None:
         super().__init__(problem)
@@ -29,7 +32,7 @@ class SelectorError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class PublishedDevice:
-    """A device as it is published and as the model knows it."""
+    """A device in two forms: `seen` is how CEL selectors see it, and `real` is Muster's own model of it."""
 
     seen: cel_device.Device
     real: claims.Device
@@ -42,7 +45,7 @@ class PublishedDevice:
 
     @property
     def sort(self) -> str:
-        """Return what a plan can name of it: the GPU model, the kind of accelerator, "" for NICs."""
+        """Return the GPU model of a GPU or partition, the kind of an accelerator, or "" for a NIC."""
         match self.real:
             case devices.Gpu(model=model):
                 return model.name
@@ -53,12 +56,12 @@ class PublishedDevice:
         return ""
 
     def part(self, driver: str, capacity: str, amount: Fraction) -> Fraction:
-        """Return which part of a capacity an amount is; the name may have a domain."""
+        """Return `amount` as a fraction of the named device capacity, or 0 without it. The name may be qualified."""
         offered = _offered(self.seen.capacity, driver, capacity)
         return amount / offered if offered else Fraction(0)
 
     def serves(self, wanted: "DeviceFilter") -> bool:
-        """Return whether it is of the profile, and its request policies have an amount for each capacity that is asked for."""
+        """Return whether the device has the wanted MIG profile and its request policies allow the wanted capacities."""
         if wanted.profile and not (
             isinstance(self.real, claims.Partition) and self.real.profile.name == wanted.profile
         ):
@@ -67,7 +70,7 @@ class PublishedDevice:
 
 
 MANY = 1 << 20
-"""Devices of a group that has one which several pods can share."""
+"""The device count that stands for unlimited, used if any number of pods can share a device."""
 
 KINDS: dict[type, str] = {
     devices.Gpu: "gpu",
@@ -79,17 +82,18 @@ KINDS: dict[type, str] = {
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Shape:
-    """Machines that publish the same but for identities.
+    """The devices of nodes whose ResourceSlices are equal except for identity attributes, such as UUIDs.
 
     Attributes
     ----------
     example : str
-        Name of one of them.
+        The name of one such node.
     devices : dict of device name to PublishedDevice
     unpublished : dict of GPU name to model
-        Those that are published by their partitions alone.
+        The GPUs of which only MIG partitions are published.
     attached : frozenset of str
-        The NICs of a network driver among `devices`. Muster allocates them only in a claim with others.
+        The NICs in `devices` that belong to a network driver. Muster allocates them only in a claim with its own
+        devices.
     """
 
     example: str
@@ -101,18 +105,18 @@ class Shape:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ForeignDevices:
-    """Devices of a driver that Muster does not plan, with the nodes that publish just these.
+    """A set of devices that Muster does not allocate, with the nodes that publish this same set.
 
     Attributes
     ----------
     remote : bool
-        They belong to no node, and all of `nodes` can use them.
+        Whether the devices belong to no node, so that all of `nodes` share them.
     taints : tuple of (device, Taint)
-        Those that keep pods off.
+        The device taints that prevent scheduling.
     divided : mapping of device to Capacities
-        Of the devices on single nodes that have consumable capacity, or are shared and take counters.
+        The node-local devices that have consumable capacity, or are shared and consume counters.
     counted : frozenset of str
-        The devices that take counters.
+        The devices that consume counters.
     """
 
     devices: tuple[cel_device.Device, ...]
@@ -125,7 +129,7 @@ class ForeignDevices:
 
 @dataclass(frozen=True, slots=True)
 class DeviceFilter:
-    """What makes a device suit a request: selectors that hold, capacities that it has at least, and its MIG profile if set."""
+    """The criteria that a device must meet: CEL selectors, minimum capacities and, optionally, a MIG profile."""
 
     selectors: tuple[str, ...]
     capacity: tuple[tuple[str, Fraction], ...] = ()
@@ -134,21 +138,21 @@ class DeviceFilter:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Match:
-    """The devices that suit.
+    """The devices that match a `DeviceFilter`.
 
     Attributes
     ----------
     devices : tuple of frozenset of str
-        Names by shape, in the order of `Catalog.shapes`.
+        The device names for each shape, in the order of `Catalog.shapes`.
     read : frozenset of str
-        Attributes and capacities that the answers depend on.
+        The attributes and capacities that the result depends on.
     own : dict of node to frozenset of str
-        Names by node, where they differ among the nodes of a shape; `devices` has those that suit on any.
+        The names per node, if they can differ within a shape. `devices` then holds their union.
     problem : SelectorError or None
-        Of the first device that lacks what a selector reads. kube-scheduler asks only for the devices of nodes that the pod
-        may use, and gives up at such a device; here it only does not suit.
+        The error from the first device that lacks a field which a selector reads. Here such a device simply does not
+        match. kube-scheduler would fail on it, but evaluates only the nodes that the pod may use.
     profiles : tuple of str
-        Of the devices, the smallest first, if all of them are MIG partitions.
+        The MIG profiles of the devices, smallest first, if all are partitions.
     """
 
     devices: tuple[frozenset[str], ...]
@@ -159,40 +163,40 @@ class Match:
 
     @property
     def most(self) -> int:
-        """Return how many suit on the machine that has most."""
+        """Return the largest number of matching devices on any node shape."""
         return max((len(suiting) for suiting in self.devices), default=0)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Catalog:
-    """The shapes of a fleet.
+    """The cluster's published devices, grouped by node shape, with caches of results derived from them.
 
     Attributes
     ----------
-    machines : tuple of tuple of Machine
-        Those of every shape.
+    machines : tuple of tuple of NodeDevices
+        The nodes of each shape.
     plugged : tuple of str
-        Models of GPUs that are extended resources.
+        The GPU models that device plugins offer as extended resources.
     drivers : tuple of str
-        Whose devices are planned.
+        The drivers whose devices Muster allocates.
     foreign : tuple of ForeignDevices
-        What other drivers publish.
+        The devices of other drivers.
     nodes : tuple of str
-        All nodes.
+        All node names.
     meanings : dict of DeviceFilter
-        What `needs` found out, kept as long as the catalog.
+        The cache of `needs` for translated filters.
     supplies : dict
-        The same of `claim_drivers`.
+        The cache of `claim_drivers.supply`.
     shares : dict of (DeviceFilter, milli) to dict of model to milli
-        The same of how large a share of each GPU model is.
+        A cache of the size of a share on each GPU model.
     groups : dict of attribute to dict of node to tuple of frozenset of str
-        The same of which GPUs agree in an attribute.
+        A cache of the GPUs that have equal values of an attribute.
     doubles : mapping of (driver, pool, device) to nodes
-        Devices of other drivers that several nodes publish as their own. kube-scheduler allocates each only once.
+        Other drivers' devices that several nodes publish as their own. kube-scheduler allocates each only once.
     layouts : mapping of (node, driver, pool) to Layout
-        The counters that devices of other drivers share.
+        The counters that other drivers' devices share.
     pod_requests : dict
-        What `pod_requests` derived from claims, by their content.
+        The cache of `pod_requests`, keyed by the content of the claims.
     plugin_slices : frozenset of str
         The extended resources that count partitions or time slices on some node.
     """
@@ -220,12 +224,12 @@ class Catalog:
         return None if row is None else self.shapes[row]
 
     def match(self, wanted: DeviceFilter) -> Match:
-        """Return the devices that suit.
+        """Return the devices that match a filter, caching the result.
 
         Raises
         ------
         SelectorError
-            A selector is not understood, or fails on a device.
+            A selector cannot be compiled, or fails on a device.
         """
         match = self._matches.get(wanted)
         if match is None:
@@ -243,7 +247,7 @@ class Catalog:
         return match
 
     def unattached(self, match: Match) -> list[frozenset[str]]:
-        """Return by shape the suiting devices without the NICs of network drivers."""
+        """Return the matching devices of each shape, without the NICs of network drivers."""
         return [names - shape.attached for shape, names in zip(self.shapes, match.devices, strict=True)]
 
     def _profiles(self, match: Match) -> tuple[str, ...]:
@@ -266,7 +270,7 @@ class Catalog:
         return Match(devices, frozenset(seen.read), problem=seen.problem)
 
     def _by_node(self, wanted: DeviceFilter) -> Match:
-        """Ask for each device of each node, with its identities."""
+        """Evaluate the filter on every node separately, for selectors that read identity attributes such as UUIDs."""
         seen = _Evaluation({name for name, _ in wanted.capacity})
         own = {
             machine.topology.name: frozenset(
@@ -289,29 +293,29 @@ def of(
     labels: Mapping[str, Mapping[str, str]] | None = None,
     before: Catalog | None = None,
 ) -> Catalog:
-    """Return the catalog of a fleet's machines.
+    """Build the device catalog of the given nodes.
 
     Parameters
     ----------
     slices : iterable of ResourceSlice
-        Of other drivers.
+        The slices of other drivers.
     labels : mapping of node to mapping
-        All labels of each node, where some of these slices are not of one node.
+        All labels of each node, needed if any of those slices is not node-local.
     before : Catalog, optional
-        An earlier one. A shape whose first machine is the same object is not decoded again.
+        The previous catalog. A shape whose first node is the same object is reused without decoding it again.
     """
     machines, slices = tuple(machines), tuple(slices)
     grouped: dict[Key, list[node_devices.NodeDevices]] = {}
     plugged: set[str] = set()
     sliced: set[str] = set()
     by_ids: dict[tuple[str, int, int, int], list[node_devices.NodeDevices]] = {}
-    for node in machines:  # equal nodes share these objects, which take long to hash
+    for node in machines:  # Identical nodes share these objects, which are slow to hash.
         ids = node.driver, id(node.contents), id(node.plugin_devices), 0 if node.driver else id(node.topology.gpus)
         if (group := by_ids.get(ids)) is None:
             group = by_ids[ids] = grouped.setdefault(_key(node), []) if node.driver else []
             sliced.update(name for name, _ in node.plugin_devices if name != node.gpu_resource)
             if not node.driver and node.topology.gpus:
-                plugged.add(node.topology.gpus[0].model.name)  # a plugin has one model on a node
+                plugged.add(node.topology.gpus[0].model.name)  # A device plugin has one model per node.
         group.append(node)
     known = {id(alike[0]): shape for shape, alike in zip(before.shapes, before.machines, strict=True)} if before else {}
     shapes = tuple(known.get(id(alike[0])) or _shape(alike[0]) for alike in grouped.values())
@@ -343,7 +347,7 @@ def _doubles(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str,
 
 
 def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[ForeignDevices]:
-    """Yield the devices of other drivers, once for all nodes that publish the same."""
+    """Yield other drivers' node-local devices, with one entry for all nodes that publish identical slices."""
     nodes: dict[tuple[str, resource_slices.Content, Taints], list[str]] = {}
     for part in slices:
         if part.node and not part.problem:
@@ -364,12 +368,13 @@ def _foreign(slices: Iterable[resource_slices.ResourceSlice]) -> Iterator[Foreig
 def _remote(
     slices: Iterable[resource_slices.ResourceSlice], labels: Mapping[str, Mapping[str, str]]
 ) -> Iterator[ForeignDevices]:
-    """Yield the devices of slices that are not of one node, together where the same nodes can use them."""
+    """Yield the devices of ResourceSlices that are not node-local, grouped by the nodes that can access them."""
     reached: dict[tuple[str, node_selection.Terms, Taints], list[cel_device.Device]] = {}
     for part in (part for part in slices if not part.node):
         for entry in part.content.entries():
             where = entry.get("nodeName") or "", node_selection.terms(entry.get("nodeSelector")) or part.reach
-            if len(where[1]) > 1:  # the API server lets that pass for a device, and kube-scheduler can't allocate it
+            # The API server accepts several selector terms for a device, but kube-scheduler cannot allocate it.
+            if len(where[1]) > 1:
                 continue
             taints = tuple(each for each in part.taints if each[0] == entry["name"])
             reached.setdefault((*where, taints), []).append(cel_device.device(part.driver, entry))
@@ -383,7 +388,7 @@ def _key(machine: node_devices.NodeDevices) -> Key:
 
 
 def _shape(machine: node_devices.NodeDevices) -> Shape:
-    """Return the shape of a machine; devices that are of no use to a plan are left out."""
+    """Decode a node's ResourceSlices into a `Shape`, omitting devices that Muster cannot allocate."""
     real = machine.devices()
     entries = [entry for content in machine.contents for entry in content.entries()]
     devices = {
@@ -406,14 +411,17 @@ def _understood(text: str) -> None:
 
 @dataclass(slots=True, eq=False)
 class _Evaluation:
-    """What selectors read on the devices so far, and the first device that lacks it."""
+    """Collects the fields that selectors have read so far, and the first error about a missing field."""
 
     read: set[str]
     problem: SelectorError | None = None
 
 
 def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: _Evaluation) -> bool:
-    """Return whether a device suits; selectors are asked in order until one says no, as kube-scheduler does."""
+    """Return whether a device meets a filter's selectors and capacities, recording the fields read in `seen`.
+
+    As in kube-scheduler, evaluation stops at the first selector that is false.
+    """
     device.read.clear()
     for text in wanted.selectors:
         try:
@@ -431,7 +439,7 @@ def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: 
 
 
 def has_capacity(device: cel_device.Device, asked: Iterable[tuple[str, Fraction]]) -> bool:
-    """Return whether a device has at least so much of each capacity, used or not."""
+    """Return whether each of a device's total capacities is at least the requested amount, ignoring current use."""
     offers = ((_offered(device.capacity, device.driver, name), amount) for name, amount in asked)
     return all(offered is not None and offered >= amount for offered, amount in offers)
 

@@ -1,10 +1,11 @@
-"""How the requests of a pod lie on GPUs, where it has several shares or its requests mean different GPUs.
+"""Maps a pod's device requests onto GPUs, for pods with several shares or with requests that select different GPUs.
 
-As in Kubernetes, the devices of one request differ, and shares of different requests may be of one GPU. A plan holds the same
-part of each GPU of a pod, which is what the pod takes of the fullest.
+Such a mapping is a layout, and the requests on one GPU are its load. As in Kubernetes, the devices of one request are
+distinct, but shares of different requests may use the same GPU. A grant holds the same fraction of each of a pod's
+GPUs, so it uses the fraction of the largest load.
 
-A constraint on only some GPUs makes several layouts of one. The GPUs of each node are numbered in groups that agree in the
-attribute, and each layout keeps the concerned GPUs to other groups.
+A constraint on only some of the GPUs expands a layout into several. Each node's GPUs are grouped by the constrained
+attribute, and each variant restricts the constrained GPUs to different groups.
 """
 
 import itertools
@@ -18,35 +19,35 @@ from scheduler.objects import claims, resource_slices
 from scheduler.placement.feasibility import matchings
 
 MAX_WAYS = 32
-"""Layouts that are kept of those which fulfil constraints."""
+"""The maximum number of layout variants returned for a pod with constraints."""
 
 MAX_TRIED = 1024
-"""Ways to fulfil constraints that are looked at for one layout."""
+"""The maximum number of group assignments examined per layout."""
 
 Groups = dict[str, tuple[frozenset[str], ...]]
-"""By node its GPUs that agree in an attribute, group by group."""
+"""Each node's GPU names, grouped by their value of an attribute."""
 
 Way = tuple[tuple[int, str, range], ...]
-"""For some loads, by their place: an attribute, and the numbers of its groups from which the GPU may be."""
+"""A group assignment. Each entry has a load's index, an attribute, and the groups that its GPU may come from."""
 
 Load = tuple[needs.Need, ...]
-"""The requests that have one GPU, or a share of it each."""
+"""The requests served by one GPU: a whole-GPU request, or one or more shares."""
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """One way to put the requests of a pod on GPUs, with a load for each GPU."""
+    """An assignment of a pod's device requests to GPUs. `loads` lists the requests on each GPU."""
 
     loads: tuple[Load, ...]
 
     @property
     def milli(self) -> int:
-        """Return what the fullest GPU gives."""
+        """Return the milli-GPUs that the pod uses on its most heavily used GPU."""
         return max(map(_milli, self.loads))
 
     @property
     def parts(self) -> tuple[requests.GpuPart, ...]:
-        """Return the GPUs as the engine chooses them."""
+        """Return the layout as the engine's `GpuPart` values, merging GPUs with equal requirements."""
         alike = Counter((is_shared(load), needs.narrowed(load) or (), _closed(load)) for load in self.loads)
         return tuple(sorted(requests.GpuPart(count, *rest) for rest, count in alike.items()))
 
@@ -54,9 +55,9 @@ class Layout:
 def of(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> tuple[Layout, ...]:
-    """Return a layout for each number of GPUs that is of use, those that hold least first.
+    """Return the useful assignments of a pod's requests to GPUs, those that allocate the least capacity first.
 
-    There is none for partitions, for GPUs of a device plugin, and where a number of equal GPUs says all.
+    The result is empty for MIG partitions, for extended resources, and if a count of identical GPUs describes the pod.
     """
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     total = sum(need.count for need in gpus)
@@ -77,25 +78,31 @@ def of(
         return tuple(kept)
     ways = ((layout, way) for layout in kept for way in itertools.islice(_ways(layout, rules, catalog), MAX_TRIED))
     able = itertools.islice((each for each in ways if _fits(*each, catalog)), MAX_WAYS)
-    # One that fits nowhere has the pod wait for such a node, or get its next alternative.
+    # If none fits, keep one anyway, so that the pod waits for a suitable node or falls back to its next alternative.
     chosen = list(able) or [(kept[0], next(_ways(kept[0], rules, catalog)))]
     return tuple(_narrowed(layout, way, catalog) for layout, way in chosen)
 
 
 def closed_on(load: Load, node: str) -> set[str]:
-    """Return the GPUs of a node that are closed to a load."""
+    """Return the names of a node's GPUs that any request in `load` excludes."""
     own = (name for need in load for name in need.closed if name.startswith(f"{node}/"))
     return {gpu for name in own for gpu in name.rpartition("/")[2].split(",")}
 
 
 def _ways(layout: Layout, rules: Sequence[constraints.Narrowing], catalog: device_catalog.Catalog) -> Iterator[Way]:
-    """Yield ways to fulfil all constraints; every choice of GPUs that fulfils them suits one."""
+    """Yield assignments of the layout's GPUs to attribute groups that satisfy all constraints.
+
+    Every valid choice of GPUs is covered by some assignment.
+    """
     each = (list(itertools.islice(_ways_of(layout, rule, catalog), MAX_TRIED)) for rule in rules)
     return (tuple(itertools.chain(*ways)) for ways in itertools.product(*each))
 
 
 def _ways_of(layout: Layout, rule: constraints.Narrowing, catalog: device_catalog.Catalog) -> Iterator[Way]:
-    """Yield the ways of one constraint: each group for GPUs that agree, runs of groups side by side for those that differ."""
+    """Yield assignments of the layout's GPUs to attribute groups that satisfy one constraint.
+
+    A match constraint puts all its GPUs in one group. A distinct constraint gives each GPU its own range of groups.
+    """
     places = [place for place, load in enumerate(layout.loads) if any(need in rule.concerned for need in load)]
     most = max(map(len, _groups(rule.attribute, catalog).values()), default=0)
     if not rule.distinct:
@@ -110,7 +117,7 @@ def _ways_of(layout: Layout, rule: constraints.Narrowing, catalog: device_catalo
 
 
 def _orders(layout: Layout, places: Sequence[int]) -> Iterator[tuple[int, ...]]:
-    """Yield the orders of some loads, without those in which only equal ones have swapped."""
+    """Yield the permutations of the load indices `places`, skipping those that only swap equal loads."""
     if not places:
         yield ()
     for first in {layout.loads[place]: place for place in reversed(places)}.values():
@@ -138,7 +145,7 @@ def _outside(groups: Sequence[frozenset[str]], run: range) -> set[str]:
 
 
 def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
-    """Return whether an empty node of some shape has GPUs for a way."""
+    """Return whether an empty node of any shape has matching GPUs for the layout under the group assignment `way`."""
     for row, (shape, machines) in enumerate(zip(catalog.shapes, catalog.machines, strict=True)):
         suiting = [
             set(shape.devices).intersection(*(catalog.match(n.wanted).devices[row] for n in load))
@@ -153,7 +160,7 @@ def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
 
 
 def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layout:
-    """Return a layout to whose loads the GPUs outside of their groups are closed."""
+    """Return a copy of the layout in which each load excludes the GPUs outside the groups that `way` assigns to it."""
     loads = list(layout.loads)
     for place, attribute, run in way:
         others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())
@@ -164,19 +171,19 @@ def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layo
 
 
 def are_possible(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
-    """Return whether one node can have the GPU models of all needs."""
+    """Return whether the requests accept a common GPU model, or some node has an acceptable model for each."""
     return _have_a_model(wanted) or _meet(wanted, catalog)
 
 
 def is_shared(load: Sequence[needs.Need]) -> bool:
-    """Return whether any of some needs is for a part of a GPU."""
+    """Return whether any of the requests is for a fraction of a GPU."""
     return any(need.milli < devices.WHOLE_GPU_MILLI for need in load)
 
 
 def _spread(
     specs: Mapping[str, claims.Spec], gpus: Sequence[needs.Need], count: int, catalog: device_catalog.Catalog
 ) -> Layout | None:
-    """Put needs on so many GPUs, the largest first and each on the emptiest; None if they do not fit."""
+    """Pack requests onto `count` GPUs, largest first and each onto the emptiest. Return None if they do not fit."""
     loads: list[Load] = [()] * count
     for need in sorted(gpus, key=lambda need: (-need.milli, -need.count)):
         able = [gpu for gpu, load in enumerate(loads) if not load or _may_join(specs, need, load, catalog)]
@@ -188,7 +195,7 @@ def _spread(
 
 
 def _may_join(specs: Mapping[str, claims.Spec], need: needs.Need, load: Load, catalog: device_catalog.Catalog) -> bool:
-    """Return whether a share can be of a GPU that others have."""
+    """Return whether capacity, selectors and constraints let `need` share a GPU with the requests in `load`."""
     if _milli(load) + need.milli > devices.WHOLE_GPU_MILLI or not _have_a_model((need, *load)):
         return False
     for rule in specs[need.claim].constraints:
@@ -206,7 +213,7 @@ def _have_a_model(wanted: Sequence[needs.Need]) -> bool:
 
 
 def _meet(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
-    """Return whether some node has a GPU model for each need."""
+    """Return whether a single node has an acceptable GPU model for every request."""
     models = ({device.sort for device in shape.devices.values()} for shape in catalog.shapes)
     return any(all(need.models is None or own.intersection(need.models) for need in wanted) for own in models)
 

@@ -1,7 +1,7 @@
-"""Requests of one pod that each select their own NICs, such as one for each rail by its subnet.
+"""Supports pods whose requests each select specific NICs, such as one per rail by subnet.
 
-The engine chooses all NICs of a pod from one set. That is exact for such requests where they leave no choice: the pod then
-takes every NIC that any of them selects.
+The engine chooses all of a pod's NICs from one set. Merging the requests into that set is exact if they leave no
+choice, because the pod then takes every NIC that any request selects.
 """
 
 from collections import Counter
@@ -13,12 +13,15 @@ from scheduler.model import node_admission
 
 
 def differ(wanted: Sequence[needs.Need]) -> bool:
-    """Return whether the requests of a pod mean different NICs of some node."""
+    """Return whether a pod's NIC requests select different sets of NICs on some node."""
     return len({tuple(name for name in need.closed if "/" in name) for need in wanted if need.kind == "nic"}) > 1
 
 
 def joined(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> Sequence[needs.Need]:
-    """Return needs whose NICs are chosen from one set; unchanged if they are already, or leave a choice on some node."""
+    """Rewrite NIC requests that select different NICs so that they all select the union.
+
+    The requests are returned unchanged if they already select the same NICs, or leave a choice on some node.
+    """
     if not differ(wanted):
         return wanted
     matches = [(catalog.match(need.wanted), need.count) for need in wanted if need.kind == "nic"]

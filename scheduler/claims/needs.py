@@ -1,4 +1,4 @@
-"""What one request of a claim means to a plan: how many GPUs of which models, which partitions, NICs, accelerators."""
+"""Translates one device request of a claim into a `Need`: a count of GPUs, MIG partitions, NICs or accelerators."""
 
 import itertools
 import math
@@ -16,21 +16,21 @@ Classes = Mapping[str, device_classes.DeviceClass]
 UNSUITED = "no device in the cluster matches its class and selectors"
 
 CLOSED = ("gpu", "mig", "nic")
-"""Kinds of which plans leave single devices out: of partitions, those of one GPU."""
+"""The device kinds for which individual devices can be excluded. Partitions are excluded per GPU."""
 
 PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type"}, "accelerator": {"type", "kind"}}
-"""Attributes that a selector may read and still mean every model."""
+"""For each device kind, the attributes that a selector can read without restricting the model."""
 
 
 class RequestError(ValueError):
-    """A request can't be planned by Muster; the message names the object, the field and the remedy.
+    """Muster cannot plan a device request. The message names the object, the field and the remedy.
 
     Attributes
     ----------
     passing : bool
-        The request itself is fine, and the cluster lacks something (a class, a device) that may still come.
+        Whether the error is transient: the request is valid, but the cluster lacks a class or device that may appear.
     unsuited : bool
-        No published device suits the request, or one of its alternatives.
+        Whether no published device matches the request, or one of its alternatives.
     """
 
     def __init__(self, where: str, problem: str, passing: bool = False, unsuited: bool = False) -> None:
@@ -40,29 +40,29 @@ class RequestError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """Devices of one request.
+    """One device request of a claim, with its selectors resolved into a device kind, models and exclusions.
 
     Attributes
     ----------
     claim, request : str
-        The request is named as allocation results name it: ``request`` or ``request/alternative``.
+        The request is named as in allocation results: ``request`` or ``request/alternative``.
     kind : str
         ``gpu``, ``mig``, ``nic`` or ``accelerator``.
     models : tuple of str or None
-        GPU models that suit, sorted; None for any.
+        The sorted matching GPU models, or None for any.
     sort : str
-        MIG profile, or kind of accelerator. Several profiles, joined by `devices.BESIDE`, are one in `count`.
+        The MIG profile or the accelerator kind. Profiles joined by `devices.BESIDE` count as one in `count`.
     milli : int
-        Of each GPU.
+        The thousandths requested of each GPU.
     consumed : tuple of (str, Fraction)
-        Other consumable capacity asked of each device.
-    wanted : Wanted
-        What makes a device suit.
+        Other consumable capacity requested of each device.
+    wanted : DeviceFilter
+        The criteria that a device must meet.
     closed : tuple of str
-        Nodes where no device suits, or where it is another number of devices that the request means; and GPUs that do not
-        suit among others of their model, as `node_admission.gpus_of` names them.
+        Excluded nodes, on which no device matches or the request resolves to another count. It also lists the
+        non-matching GPUs of a matching model, in the format of `node_admission.gpus_of`.
     sized : bool
-        Whether the request itself says how much of each device it means.
+        Whether the request itself specifies how much of each device it needs.
     """
 
     claim: str
@@ -79,22 +79,22 @@ class Need:
 
     @property
     def rows(self) -> int:
-        """Return how many devices it means."""
+        """Return the number of devices, and so of allocation results, counting each partition of a combined profile."""
         return self.count * (self.sort.count(devices.BESIDE) + 1 if self.kind == "mig" else 1)
 
     @property
     def where(self) -> str:
-        """Return what error messages begin with."""
+        """Return the prefix that identifies this request in error messages."""
         return place(self.claim, self.request)
 
 
 def place(claim_name: str, request: str) -> str:
-    """Return how messages name a request."""
+    """Return "claim X: request Y" for error messages, or "extended resource Y" if there is no claim."""
     return f"claim {claim_name}: request {request}" if claim_name else f"extended resource {request}"
 
 
 def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "") -> str:
-    """Return how messages name several requests, and each of their claims once."""
+    """List several requests for an error message, naming each claim once and appending `remark` to each request."""
     said = []
     for claim, own in itertools.groupby(sorted(wanted, key=lambda need: need.where), lambda need: need.claim):
         first, *rest = own
@@ -106,11 +106,10 @@ def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "")
 def choices_of(
     name: str, spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog
 ) -> tuple[tuple[Need, ...], ...]:
-    """Return for every request of a claim what will do, best first; admin access needs nothing, and kube-scheduler allocates it.
+    """Return, for each request of a claim, the needs that would satisfy it, most preferred first.
 
-    Raises
-    ------
-    RequestError
+    Admin-access requests are skipped, because kube-scheduler allocates them. Raise `RequestError` if the claim cannot
+    be planned.
     """
     if len({request.admin for request in spec.requests}) > 1:
         problem = "mixes admin access with devices of its own: can't be planned by Muster; use two claims"
@@ -120,7 +119,8 @@ def choices_of(
     least = sum(fewest)
     if least > MAX_RESULTS:
         raise RequestError(f"claim {name}", f"{least} devices, a claim can have {MAX_RESULTS}: use several claims")
-    # The API server takes no longer allocation. kube-scheduler passes over such an alternative, but fails on such a node.
+    # The API server rejects more results. kube-scheduler skips an alternative that exceeds the limit, but fails on a
+    # node that does.
     return tuple(
         tuple(need for need in choices if least - own + need.rows <= MAX_RESULTS)
         for choices, own in zip(each, fewest, strict=True)
@@ -128,9 +128,9 @@ def choices_of(
 
 
 def _choices(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Need, ...]:
-    """Return what serves a request: every alternative of a prioritised list that some node could serve, in its order.
+    """Return the needs that satisfy a request, including each `firstAvailable` alternative that some node could serve.
 
-    An alternative that can't be planned is an error where it comes before one that can: it would be preferred.
+    An unsupported alternative raises an error if it precedes all usable ones, because it would have been preferred.
     """
     if not request.alternatives:
         return exact_choices(name, request, classes, catalog)
@@ -157,21 +157,17 @@ def _choices(name: str, request: claims.Request, classes: Classes, catalog: devi
 
 
 def of_exact(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> Need:
-    """Return the need of a request of one class; of all devices of a node, where these are most."""
+    """Return the preferred need of a request without alternatives. For `allocationMode: All`, it has the largest count."""
     return exact_choices(name, request, classes, catalog)[0]
 
 
 def exact_choices(
     name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog
 ) -> tuple[Need, ...]:
-    """Return the needs of a request of one class.
+    """Translate a request without alternatives into the needs that would each satisfy it, or raise `RequestError`.
 
-    There is one; or one for each number of devices that "all of a node" means, for each size of a share, or for each MIG
-    profile that suits.
-
-    Raises
-    ------
-    RequestError
+    Usually there is one. There can be one per device count for `allocationMode: All`, per share size, or per matching
+    MIG profile.
     """
     where = place(name, request.name)
     own = classes.get(request.device_class)
@@ -201,11 +197,9 @@ def exact_choices(
 def _all_partitions(
     alike: Sequence[Need], wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
 ) -> Iterator[Need]:
-    """Yield the needs for all partitions of a node, from those for all of each profile.
+    """Yield the needs of an `allocationMode: All` request that matches several MIG profiles, or raise `RequestError`.
 
-    Raises
-    ------
-    RequestError
+    Nodes with mixed profiles get combined needs. The per-profile needs in `alike` are restricted to the other nodes.
     """
     match, mixed = catalog.match(wanted), dict[tuple[str, int], set[str]]()
     for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
@@ -226,12 +220,12 @@ def _all_partitions(
 
 
 def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str], node: str) -> tuple[str, int] | None:
-    """Return the profiles of each GPU, and for how many GPUs, where partitions of several profiles of a node suit.
+    """Return the joined profiles of one GPU and the GPU count, or None if the partitions in `names` have one profile.
 
     Raises
     ------
     RequestError
-        A plan gives a pod the same partitions of each of its GPUs, and tells none of one GPU apart.
+        The partitions overlap, differ between GPUs, or are only some of the node's. A grant cannot express that.
     """
     parts = {name: device.real for name, device in shape.devices.items() if isinstance(device.real, Partition)}
     profiles = sorted({parts[name].profile.name for name in names})
@@ -254,12 +248,7 @@ def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str]
 def _of_filter(
     name: str, request: claims.Request, wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog
 ) -> tuple[Need, ...]:
-    """Return the needs of a request whose partitions, if it is for any, are of one profile.
-
-    Raises
-    ------
-    RequestError
-    """
+    """Build the needs of a request whose filter matches at most one MIG profile, or raise `RequestError`."""
     where, match = place(name, request.name), catalog.match(wanted)
     if wanted not in catalog.meanings:
         _check_capacity(where, request, wanted, catalog)
@@ -282,7 +271,7 @@ def _of_filter(
         closed=closed,
     )
     is_all = request.mode == "All"
-    # Without any capacity, "all" means whole GPUs also on a node that has only one.
+    # Without a capacity request, `All` means whole GPUs, even on a node that has only one.
     need = replace(need, sized=bool(milli) or (is_all and not wanted.capacity))
     counted = _all_of_a_node(need, match, catalog) if is_all else (need,)
     if 0 < milli < devices.WHOLE_GPU_MILLI:
@@ -293,7 +282,10 @@ def _of_filter(
 def _check_capacity(
     where: str, request: claims.Request, wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog
 ) -> None:
-    """Refuse a request that only its capacities keep from all devices: its user would search the selectors in vain."""
+    """Raise `RequestError` if devices match the selectors but none has the requested capacity.
+
+    The general error would send the user looking for a mistake in the selectors.
+    """
     if not wanted.capacity or any(catalog.match(wanted).devices):
         return
     if any(catalog.match(replace(wanted, capacity=())).devices):
@@ -303,10 +295,10 @@ def _check_capacity(
 
 
 def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only: bool = True) -> tuple[Need, ...]:
-    """Return the choices of a request, with shares in the place of GPUs where their driver says so.
+    """Turn GPU needs without an explicit size into shares, as the devices' request policies prescribe.
 
-    A request takes of each capacity what the request policy says. Our driver's policy for milli says: everything. A request
-    that names no capacity gets its GPUs whole, unless it is for one and the `only` one of its pod.
+    In Muster's driver the default is the whole GPU. A request without any capacity gets whole GPUs, unless it is for
+    one GPU and is the pod's `only` GPU request.
     """
     shared: list[Need] = []
     for need in choices:
@@ -316,7 +308,7 @@ def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only:
 
 
 def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, Fraction], ...]]:
-    """Return the share of each GPU in milli, 0 where none is asked for, and the other capacities."""
+    """Parse `capacity.requests` into the milli-GPUs per device (0 if not requested) and the other capacities."""
     milli, rest = 0, []
     for name, text in request.capacity:
         try:
@@ -333,9 +325,9 @@ def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, 
 
 
 def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dict[str, int]:
-    """Return how many milli a request takes of each GPU model; it names some itself, or 0.
+    """Return the milli-GPUs that a request consumes on each GPU model. `milli` is its explicit amount, or 0.
 
-    A plan counts one number for each GPU. So a share is the same part of all that its GPU has: the largest part that it takes.
+    A grant tracks one number per GPU, so the size is the largest fraction that the request takes of any capacity.
     """
     asked = (*need.consumed, (MILLI, Fraction(milli))) if milli else need.consumed
     sizes: dict[str, int] = {}
@@ -343,7 +335,7 @@ def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dic
         for device in (shape.devices[name] for name in names):
             if device.divided or not milli:
                 part = request_policies.largest_part(device.divided, asked)
-            else:  # no share is planned on it; the size is for the reason why the pod waits
+            else:  # The device is not shareable. The size only explains why the pod waits.
                 part = max(device.part(shape.driver, capacity, amount) for capacity, amount in asked)
             size = min(math.ceil(part * devices.WHOLE_GPU_MILLI), devices.WHOLE_GPU_MILLI)
             sizes[device.sort] = max(1, milli, size, sizes.get(device.sort, 0))
@@ -351,7 +343,10 @@ def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dic
 
 
 def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) -> Iterator[Need]:
-    """Yield a need for each size of a share that also has the memory asked for, the largest first: it takes the smallest GPUs."""
+    """Yield a need for each share size that the request has on different GPU models.
+
+    The size covers the requested memory. The largest share comes first, because it uses the smallest GPUs.
+    """
     if (need.wanted, milli) not in catalog.shares:
         catalog.shares[need.wanted, milli] = _share_sizes(need, milli, catalog)
     sizes = catalog.shares[need.wanted, milli]
@@ -362,7 +357,10 @@ def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) ->
 
 
 def _all_of_a_node(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[Need]:
-    """Yield a need for each number of suiting devices that nodes have, the largest first, closed to nodes with another."""
+    """Expand `allocationMode: All` into one need per number of matching devices on a node, largest first.
+
+    Each need excludes the nodes with a different number.
+    """
     nodes: dict[int, list[str]] = {}
     for names, machines in zip(match.devices, catalog.machines, strict=True):
         for node in (machine.topology.name for machine in machines):
@@ -376,7 +374,7 @@ def _all_of_a_node(need: Need, match: device_catalog.Match, catalog: device_cata
 def _meaning(
     where: str, match: device_catalog.Match, catalog: device_catalog.Catalog
 ) -> tuple[str, tuple[str, ...] | None, str, tuple[str, ...]]:
-    """Return what the devices that suit are: kind, models (None for all), profile or kind of accelerator; and what is closed."""
+    """Summarise matching devices as ``(kind, models or None for all, MIG profile or accelerator kind, exclusions)``."""
     suit = [shape.devices[n] for shape, names in zip(catalog.shapes, match.devices, strict=True) for n in sorted(names)]
     if not suit:
         none = not any(shape.devices for shape in catalog.shapes)
@@ -403,7 +401,7 @@ def _meaning(
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """Devices among which a plan would choose: of one kind, of some GPU models, and of one MIG profile where it is set."""
+    """A class of devices that the engine treats as interchangeable: a kind, GPU models and an optional MIG profile."""
 
     kind: str
     models: tuple[str, ...]
@@ -411,12 +409,12 @@ class Kind:
 
 
 def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[str]:
-    """Yield the devices that do not suit, or whose partitions do not, among those of a kind, and the nodes where none does.
+    """Yield exclusion entries for the devices of `kind` that do not match, or for the whole node if none matches.
 
     Raises
     ------
     RequestError
-        Of one GPU some partitions suit and some don't: a plan tells only whole GPUs apart.
+        Only some partitions of one GPU match. The engine can exclude only whole GPUs.
     """
     for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
         alike: dict[str, set[str]] = {}
@@ -442,12 +440,12 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
 def _sorted(
     where: str, kind: str, profile: str, match: device_catalog.Match, catalog: device_catalog.Catalog
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the models of which devices suit, and those of which none does.
+    """Return the models that have a matching device, and the models that have a non-matching one. They may overlap.
 
     Raises
     ------
     RequestError
-        Of one kind of accelerators some suit and some don't, and plans only count them.
+        Only some accelerators of one kind match. The engine only counts accelerators, so it cannot exclude any.
     """
     yes: dict[str, str] = {}
     no: dict[str, str] = {}
@@ -467,20 +465,14 @@ def _sorted(
 def _rivals(
     shape: device_catalog.Shape, kind: str, profile: str
 ) -> Iterator[tuple[str, device_catalog.PublishedDevice]]:
-    """Yield the devices of a shape among which a plan would choose."""
+    """Yield the name and device of everything in a shape that has the given kind and, for partitions, profile."""
     for name, device in shape.devices.items():
         if device.kind == kind and (not isinstance(device.real, Partition) or device.real.profile.name == profile):
             yield name, device
 
 
 def narrowed(needs: Sequence[Need]) -> tuple[str, ...] | None:
-    """Return the GPU models that suit several needs at once, None for any.
-
-    Raises
-    ------
-    RequestError
-        There are none.
-    """
+    """Return the GPU models that all needs accept, or None for any. Raise `RequestError` if they have none in common."""
     common: set[str] | None = None
     for need in needs:
         if need.models is not None:

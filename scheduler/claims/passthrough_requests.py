@@ -1,8 +1,8 @@
-"""Requests for NVIDIA's GPUs for virtual machines, which kube-scheduler allocates.
+"""Recognises requests for NVIDIA's VFIO passthrough GPUs for virtual machines, which kube-scheduler allocates.
 
-The driver withdraws such a device while a container has its GPU, so what is published can't say what a request means. Its
-selectors are evaluated on a sample of each type of device instead. A sample has the names of that type's attributes, and
-no values but the type.
+The driver withdraws a passthrough device while a container uses its GPU, so the published devices cannot reveal what a
+request selects. The selectors are evaluated on a sample device of each type instead. A sample has that type's attribute
+names, but no values except the type.
 
 References
 ----------
@@ -25,7 +25,7 @@ Classes = Mapping[str, device_classes.DeviceClass]
 VFIO = "vfio"
 
 UNKNOWN: Mapping[str, str] = {}
-"""An attribute or capacity without a value: to read it is an error."""
+"""A placeholder for an attribute or capacity without a value. Reading it is an error."""
 
 OF_GPUS = "uuid productName brand architecture cudaComputeCapability driverVersion cudaDriverVersion addressingMode"
 
@@ -41,7 +41,10 @@ FIELDS = {
 
 
 class Answer(enum.IntEnum):
-    """What selectors say of a sample. `LACKING`: they read what it does not have, which a later release may publish."""
+    """Whether selectors can match a sample device.
+
+    `LACKING` means that they read a field which the sample lacks, but which a later driver release may publish.
+    """
 
     NO = 0
     LACKING = 1
@@ -50,18 +53,14 @@ class Answer(enum.IntEnum):
 
 @functools.lru_cache(maxsize=1024)
 def are_meant(selectors: tuple[str, ...]) -> bool:
-    """Return whether selectors ask for GPUs for virtual machines, and for no other device of the driver."""
+    """Return whether the selectors request NVIDIA's VFIO passthrough GPUs rather than its GPUs or MIG partitions."""
     return _answer(selectors, VFIO) > max(_answer(selectors, kind) for kind in FIELDS if kind != VFIO)
 
 
 def check_apart(planned: Specs, left: Specs, classes: Classes, catalog: device_catalog.Catalog) -> None:
-    """Check that kube-scheduler can't pass a GPU through which Muster gives to the same pod.
+    """Raise `RequestError` if a pod's passthrough request could get a GPU that Muster allocates to the same pod.
 
-    The two devices of a GPU look unrelated to it, and the driver prepares only one of them.
-
-    Raises
-    ------
-    RequestError
+    kube-scheduler sees the two devices of one GPU as unrelated, and the driver prepares only one of them.
     """
     for where, passed in (each for each in _asked(left, classes) if are_meant(each[1])):
         for other, selectors in _asked(planned, classes):
@@ -74,7 +73,7 @@ def check_apart(planned: Specs, left: Specs, classes: Classes, catalog: device_c
 
 
 def _asked(specs: Specs, classes: Classes) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """Yield the name and the selectors of each request that takes devices, alternatives one by one."""
+    """Yield a name for messages and the selectors of each request or alternative, except those for admin access."""
     for name, spec in specs.items():
         for request in spec.requests:
             ways = (way for way in request.alternatives or (request,) if not way.admin and way.device_class in classes)
@@ -86,14 +85,14 @@ def _addresses(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> s
     try:
         match = catalog.match(device_catalog.DeviceFilter(selectors))
     except device_catalog.SelectorError:
-        return set()  # the request is refused for that
+        return set()  # The invalid selector is reported elsewhere.
     own = (each for each in zip(catalog.shapes, match.devices, strict=True) if each[0].driver == nvidia_reader.DRIVER)
     chosen = (shape.devices[name].real for shape, names in own for name in names)
     return {device.pci_bus_id for device in chosen if isinstance(device, devices.Gpu)}
 
 
 def _answer(selectors: tuple[str, ...], kind: str, bus: str = "") -> Answer:
-    """Return what selectors say of the devices of a type, or of those at a PCI address."""
+    """Evaluate selectors on a sample NVIDIA device of type `kind`, optionally with the PCI address `bus`."""
     named, capacities = (dict.fromkeys(names.split(), UNKNOWN) for names in FIELDS[kind])
     known = {"type": {"string": kind}, muster_reader.STANDARD_BUS: {"string": bus} if bus else UNKNOWN}
     attributes = {**named, muster_reader.STANDARD_ROOT: UNKNOWN, **known}
@@ -106,5 +105,5 @@ def _said(text: str, sample: cel_device.Device) -> Answer:
         return Answer.MAYBE if cel.compile_expression(text).holds(sample) else Answer.NO
     except cel_device.MissingField:
         return Answer.LACKING
-    except cel_device.CelError:  # it depends on a value
+    except cel_device.CelError:  # The result depends on a value that the sample lacks.
         return Answer.MAYBE

@@ -1,4 +1,4 @@
-"""What a pod asks of device plugins, as devices of the fleet."""
+"""Translates a pod's device-plugin resources, such as `nvidia.com/gpu`, into the engine's device requests."""
 
 import itertools
 from collections.abc import Iterator, Mapping
@@ -12,9 +12,9 @@ from scheduler.objects import device_classes
 def is_left_to_plugin(
     resource: str, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> bool:
-    """Return whether a pod that keeps an extended resource gets it from a device plugin.
+    """Return whether an extended resource is an accelerator that a device plugin provides, rather than DRA.
 
-    No node need offer it yet: a pool may be scaled to zero. Only a DeviceClass of that name means otherwise then.
+    If no node offers it yet, as in a pool scaled to zero, that is assumed unless a DeviceClass maps the resource.
     """
     if not plugin_resources.is_accelerator(resource):
         return False
@@ -22,16 +22,17 @@ def is_left_to_plugin(
 
 
 def is_offered(resource: str, catalog: device_catalog.Catalog) -> bool:
-    """Return whether a node of the fleet has devices of a plugin under a name."""
+    """Return whether a device plugin on any node offers GPUs, partitions or time slices under this resource name."""
     return bool(_models(resource, catalog)) or resource in catalog.plugin_slices
 
 
 def added(
     request: requests.PodRequest, amounts: plugin_resources.Amounts, catalog: device_catalog.Catalog
 ) -> Iterator[requests.PodRequest]:
-    """Yield the ways to serve a request together with some accelerators of device plugins, whole GPUs first.
+    """Yield each variant of `request` that adds the device-plugin resources in `amounts`, whole GPUs first.
 
-    One name may count whole GPUs on some nodes and slices on others. A node has whole GPUs under one name only.
+    One resource name may count whole GPUs on some nodes and slices on others. A node offers whole GPUs under only one
+    name.
     """
     if not amounts:
         yield request
@@ -44,7 +45,7 @@ def added(
 
 
 def unserved(request: requests.PodRequest, amounts: plugin_resources.Amounts) -> requests.PodRequest:
-    """Return a request with accelerators that no node has now: it is refused until one comes."""
+    """Add device-plugin resources that no node offers to a request, so that it waits until such a node joins."""
     resource, count = next((each for each in amounts if each[0] in plugin_resources.WHOLE), ("", 0))
     models = (plugin_resources.model_name(resource, "any"),) if resource else ()
     return _with(request, count, models, tuple(each for each in amounts if each[0] != resource))

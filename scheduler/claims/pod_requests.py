@@ -1,4 +1,4 @@
-"""What a pod asks of one node, from its claims, their templates and its extended resources."""
+"""Derives a pod's `PodRequest` from its claims, claim templates and extended resources."""
 
 import itertools
 from collections import Counter
@@ -26,7 +26,7 @@ from scheduler.objects import device_classes, extended_claims, node_selection, p
 from scheduler.objects.claims import Claim, Request, Spec, read_spec
 
 Key = tuple[str, str]
-"""Namespace and name, as `mirror` has it."""
+"""A namespace and a name, as the mirror keys objects."""
 
 Specs = Mapping[str, Spec]
 
@@ -34,25 +34,25 @@ Amounts = tuple[tuple[str, int], ...]
 
 
 class Fleet(Protocol):
-    """What of a fleet is asked; `fleet.Fleet` is one."""
+    """The part of the `Fleet` inventory's interface that is needed to derive requests."""
 
     def catalog(self) -> device_catalog.Catalog:
         """Return the distinct published devices."""
 
     def offered(self, resource: str) -> int:
-        """Return the least of an extended resource that a node with GPUs has."""
+        """Return the smallest amount of an extended resource on any GPU node."""
 
 
 def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Spec]) -> dict[str, Spec]:
-    """Return what the claims of a pod ask for, by claim name, in the pod's order.
+    """Return the spec of each of a pod's claims, by claim name, in the pod's order.
 
-    A claim that the claim controller has not made yet is taken from its template, under the name of the pod's entry.
-    The templates that stand for extended resources need not exist: the leader makes them when a pod names them.
+    A claim that does not exist yet is read from its template, under the name of the pod's entry. Templates for extended
+    resources need not exist, because the leader creates them when a pod refers to them.
 
     Raises
     ------
     RequestError
-        Neither claim nor template exists (`passing`).
+        Neither the claim nor its template exists. The error is transient (`passing`).
     """
     specs: dict[str, Spec] = {}
     for ref in pod.claims:
@@ -70,35 +70,35 @@ def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Sp
 
 
 MAX_CHOICES = 32
-"""Combinations of alternatives that are tried for one pod; prioritised lists have at most eight."""
+"""The maximum number of combinations of alternatives per pod. One prioritised list has at most eight entries."""
 
 MAX_CACHED = 4096
-"""Different sets of claims, and pod templates, whose requests a catalog caches."""
+"""The maximum number of distinct claim sets and pod templates whose requests a catalog caches."""
 
 
 def of(
     pod: pods.Pod, specs: Specs, classes: Mapping[str, device_classes.DeviceClass], fleet: Fleet
 ) -> requests.PodRequest:
-    """Return what a pod asks of its node; where its claims have prioritised lists, with what will do as well.
+    """Build the pod's complete request for devices and node resources, including any `firstAvailable` alternatives.
 
     Parameters
     ----------
     specs : dict of claim name to Spec
-        From `asked`, in the pod's order.
+        The result of `asked`.
     classes : dict of name to DeviceClass
 
     Raises
     ------
     RequestError
-        Names the claim, the request and the remedy. Where its `passing` is true, the cluster lacks something that may
-        still come; otherwise the pod has to change.
+        The message names the claim, the request and the remedy. If `passing` is true, the cluster lacks something that
+        may still appear. Otherwise the pod must change.
     """
     catalog = fleet.catalog()
     of_devices = msgspec.json.encode((tuple(specs.values()), pod.extended, classes))
     of_node = msgspec.json.encode((pod.cpu_milli, pod.memory_mib, pod.nodes, pod.resources, pod.caps))
 
     def for_devices() -> tuple[requests.PodRequest, ...]:
-        # The names of the pod and its claims are only for errors, and these are not cached.
+        # The key omits the names of the pod and its claims. They appear only in errors, which are not cached.
         return _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
 
     def for_pod() -> tuple[requests.PodRequest, ...]:
@@ -112,7 +112,7 @@ def of(
 def _cached(
     catalog: device_catalog.Catalog, key: bytes, derive: Callable[[], tuple[requests.PodRequest, ...]]
 ) -> tuple[requests.PodRequest, ...]:
-    """Derive requests once for all pods of a template. The key has all that they depend on beside the catalog."""
+    """Return the result of `derive`, cached in the catalog. `key` must cover all its inputs except the catalog."""
     if (known := catalog.pod_requests.get(key)) is None:
         known = derive()
         if len(catalog.pod_requests) >= MAX_CACHED:
@@ -128,11 +128,9 @@ def _device_requests(
     classes: Mapping[str, device_classes.DeviceClass],
     catalog: device_catalog.Catalog,
 ) -> tuple[requests.PodRequest, ...]:
-    """Return the ways to serve some claims and extended resources, best first: the same for all pods of a template.
+    """Translate claims and extended resources into alternative requests, best first, or raise `RequestError`.
 
-    Raises
-    ------
-    RequestError
+    The result is the same for all pods of a template.
     """
     planned, left = claim_drivers.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
@@ -170,12 +168,7 @@ def _device_requests(
 def _with_plugin_devices(
     where: str, claimed: requests.PodRequest, amounts: Amounts, catalog: device_catalog.Catalog
 ) -> list[requests.PodRequest]:
-    """Return the ways to give a pod the accelerators of device plugins.
-
-    Raises
-    ------
-    RequestError
-    """
+    """Return the variants of `claimed` with device-plugin resources added. Raise `RequestError` if it already has GPUs."""
     if claimed.gpus:
         raise RequestError(
             f"{where}: resources.requests {amounts[0][0]}",
@@ -185,7 +178,7 @@ def _with_plugin_devices(
 
 
 def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
-    """Add what a pod asks of its node itself to what its devices ask."""
+    """Add the pod's CPU, memory, other resources and node constraints to a request derived from its devices."""
     nodes, caps = pod.nodes, dict(pod.caps)
     if way.nodes.selector:
         nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, *way.nodes.selector})))
@@ -203,7 +196,7 @@ def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
 
 
 def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
-    """Return the device taints that all requests of a pod tolerate, without our mark of ownership."""
+    """Return the device tolerations common to all of a pod's requests, except for Muster's ownership taint."""
     asked = [
         alternative
         for spec in specs.values()
@@ -217,11 +210,9 @@ def device_tolerations(specs: Specs) -> tuple[node_admission.Toleration, ...]:
 def choices(
     specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[tuple[needs.Need, ...], ...]:
-    """Return the combinations of needs that serve claims, in the order in which kube-scheduler would try them.
+    """Return the combinations of one need per request that satisfy the claims, in kube-scheduler's order of trying.
 
-    Raises
-    ------
-    RequestError
+    Raise `RequestError` if a request cannot be planned.
     """
     able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
     each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
@@ -236,9 +227,10 @@ def choices(
 def _combinations(
     specs: Specs, each: Sequence[Sequence[needs.Need]], catalog: device_catalog.Catalog
 ) -> Iterable[tuple[needs.Need, ...]]:
-    """Return the ways to take one need of each request, in order, without MIG profiles that no plan can have together.
+    """Return the combinations of one need per request, in order, without those whose MIG profiles are incompatible.
 
-    These are dropped request by request: four requests for any profile have thousands of combinations, and few of use.
+    They are pruned after each request, because four requests for any profile have thousands of mostly useless
+    combinations.
     """
     if not any(need.wanted.profile for ways in each for need in ways):
         return itertools.product(*each)
@@ -255,13 +247,13 @@ def _combinations(
 
 
 def _unordered(wanted: Sequence[needs.Need]) -> frozenset[tuple[object, int]]:
-    """Return what is equal where requests for any of several profiles have only swapped them."""
+    """Return a key that is equal for combinations which differ only in which request got which MIG profile."""
     kinds = ((need.sort, need.count, need.models, need.closed) if need.wanted.profile else need for need in wanted)
     return frozenset(Counter(kinds).items())
 
 
 def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable[devices.GpuModel]) -> bool:
-    """Return whether a plan can have the MIG profiles that were chosen for requests which several suit."""
+    """Return whether the profiles chosen for multi-profile MIG requests are all equal, or are tied to one GPU and fit it."""
     parts = [need for need in wanted if need.kind == "mig"]
     if not any(need.wanted.profile for need in parts) or len({need.sort for need in parts}) == 1:
         return True
@@ -269,18 +261,16 @@ def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable
 
 
 def _beside(parts: Sequence[needs.Need]) -> str:
-    """Return the profiles of some partitions as those of one GPU."""
+    """Join the profiles of all requested partitions into one combined profile name for a single GPU."""
     return devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
 
 
 def _of_resources(
     extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
 ) -> tuple[list[needs.Need], list[tuple[str, int]]]:
-    """Return what extended resources need: devices of a class, and what nodes have a number of.
+    """Split extended resources into needs for those that a DeviceClass backs, and plain amounts for the others.
 
-    Raises
-    ------
-    RequestError
+    Raise `RequestError` if a class's devices cannot be planned.
     """
     devices_of: list[needs.Need] = []
     counted: list[tuple[str, int]] = []
@@ -296,7 +286,7 @@ def _of_resources(
 
 
 def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
-    """Return needs in which the partitions count as one, whose profile names them all."""
+    """Merge all MIG needs into one need with a combined profile, and keep the other needs."""
     parts = [need for need in wanted if need.kind == "mig"]
     closed = tuple(sorted({name for need in parts for name in need.closed}))
     joined = replace(parts[0], count=1, sort=_beside(parts), models=needs.narrowed(parts), closed=closed)
@@ -309,12 +299,7 @@ def _laid_out(
     rules: tuple[requests.DeviceConstraint, ...],
     layout: gpu_layouts.Layout,
 ) -> requests.PodRequest:
-    """Put the needs of a pod together, with its GPUs as a layout has them.
-
-    Raises
-    ------
-    RequestError
-    """
+    """Merge a pod's needs into one `PodRequest` whose GPUs follow `layout`, or raise `RequestError` if unsupported."""
     gpus, parts = [need for need in wanted if need.kind == "gpu"], layout.parts
     problem = ""
     if len(parts) > requests.MAX_PARTS:
@@ -338,12 +323,12 @@ def _laid_out(
 
 
 def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]) -> requests.PodRequest:
-    """Put the needs of a pod together.
+    """Merge a pod's needs into one `PodRequest`.
 
     Raises
     ------
     RequestError
-        Partitions of several kinds or beside GPUs, or requests for different NICs, which a plan can't express.
+        The needs mix MIG profiles, mix partitions with GPUs, or select different GPUs or NICs of a node.
     """
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     kinds = {(need.kind, need.sort, need.milli) for need in gpus}

@@ -1,4 +1,4 @@
-"""What a request takes of a device that allows several allocations, by the policies of its capacities (KEP-5075)."""
+"""Computes how much of a shareable device a request consumes under each capacity's `requestPolicy` (KEP-5075)."""
 
 import math
 from collections.abc import Iterable, Mapping
@@ -16,11 +16,11 @@ class Capacity:
     Attributes
     ----------
     default : Fraction
-        What a request takes that does not name it: everything, unless the policy says otherwise.
+        The amount consumed by a request that omits this capacity. Without a default in the policy, it is all of it.
     sizes : tuple of Fraction
-        The only amounts that are given out, ascending; none where a range holds.
+        The policy's `validValues`, ascending, or empty if a range applies.
     least, most, step : Fraction
-        The range; a step of 0 allows every amount.
+        The policy's `validRange`. A step of 0 allows any amount.
     """
 
     value: Fraction
@@ -31,7 +31,7 @@ class Capacity:
     step: Fraction
 
     def taken(self, asked: Fraction | None) -> Fraction | None:
-        """Return the least valid amount that serves a request, None if there is none."""
+        """Round a requested amount up to a valid one, or return None if there is none. No amount gets the default."""
         if asked is None:
             return self.default
         if self.sizes:
@@ -42,11 +42,11 @@ class Capacity:
 
 
 Capacities = Mapping[str, Capacity]
-"""By name, without the domain of the device's driver."""
+"""A device's capacities by name, without the driver's domain prefix."""
 
 
 def read(driver: str, entry: Mapping[str, Any]) -> Capacities:
-    """Return what is divided of a device of a slice; nothing of one that is given out whole, or can't be understood."""
+    """Parse the consumable capacities of a ResourceSlice device. Return {} if it is not shareable or is malformed."""
     body = entry.get("basic", entry)
     published = (body.get("capacity") or {}) if body.get("allowMultipleAllocations") else {}
     try:
@@ -69,7 +69,7 @@ def _capacity(item: Mapping[str, Any]) -> Capacity:
 
 
 def consumed(capacities: Capacities, asked: Iterable[tuple[str, Fraction]]) -> dict[str, Fraction] | None:
-    """Return what a request takes of each capacity; None where a policy has no amount for it."""
+    """Return how much of each capacity a request consumes, or None if a request policy allows no such amount."""
     amounts = {name if name in capacities else name.rpartition("/")[2]: amount for name, amount in asked}
     taken: dict[str, Fraction] = {}
     for name, capacity in capacities.items():
@@ -81,7 +81,7 @@ def consumed(capacities: Capacities, asked: Iterable[tuple[str, Fraction]]) -> d
 
 
 def largest_part(capacities: Capacities, asked: Iterable[tuple[str, Fraction]]) -> Fraction:
-    """Return the largest part of any capacity that a request takes; 1 of a device that is not divided for it."""
+    """Return the largest fraction of any capacity that a request consumes, or 1 if it cannot share the device."""
     taken = consumed(capacities, asked) or {}
     parts = (amount / capacities[name].value for name, amount in taken.items() if capacities[name].value)
     return max(parts, default=Fraction(1))

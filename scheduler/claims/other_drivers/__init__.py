@@ -1,1 +1,1 @@
-"""What Muster foresees of the devices that kube-scheduler allocates."""
+"""Predicts the availability of other drivers' devices, which kube-scheduler allocates."""

@@ -1,8 +1,8 @@
-"""Each consumable capacity of a class of another driver's devices as one resource of the nodes.
+"""Models each consumable capacity of another driver's device class as one countable node resource.
 
-All requests of the class draw on the same resource, whatever their amounts and selectors. So they count against each other
-before they are allocated, and an eviction frees it for all. The sum over a node's devices may promise a share that no suiting
-device has left, and never denies one that kube-scheduler would give.
+All requests for the class draw on the same resource, whatever their amounts and selectors. So they compete even before
+they are allocated, and an eviction frees capacity for all of them. Summing over a node's devices is optimistic: it may
+admit a share that no single device has left, but never rejects one that kube-scheduler would allocate.
 """
 
 import math
@@ -15,22 +15,22 @@ from scheduler.claims import request_policies
 from scheduler.model import claims, requests
 
 Name = tuple[str, str]
-"""Of the driver and of the device."""
+"""A driver name and a device name."""
 
 Asked = Sequence[tuple[str, Fraction]]
-"""The capacities that a request names."""
+"""The capacities that a request specifies, each as name and amount."""
 
 
 @dataclass(frozen=True, slots=True)
 class SharedDevice:
-    """A device that several claims can have, as the `nodes` publish it.
+    """A device that allows multiple allocations, published identically by each of `nodes`.
 
     Attributes
     ----------
     usable : bool
-        No taint keeps the request off.
+        Whether the request tolerates the device's taints.
     counted : bool
-        It takes counters, so other devices can block it.
+        Whether the device consumes shared counters, so that other devices can block it.
     """
 
     name: Name
@@ -42,19 +42,19 @@ class SharedDevice:
 
 @dataclass(frozen=True, slots=True)
 class Shares:
-    """What the nodes have of a capacity, in parts: the largest device has `requests.DEVICE_PARTS`.
+    """A device capacity as an integer node resource, scaled so that the largest device has `requests.DEVICE_PARTS` parts.
 
     Attributes
     ----------
     capacity : str
-        "" for the devices that suit one kind of request, which are whole or blocked.
+        The capacity's name. It is "" for a resource that only tracks whether matching devices are blocked.
     part : Fraction
-        So much of it is one part.
+        The amount of the capacity in one part.
     takes : int
-        The least that one allocation takes.
+        The minimum number of parts that one allocation consumes.
     totals : mapping of node to int
     names : mapping of node to set of (driver, device)
-        Whose allocations count also where the machine does not have them under this name.
+        The devices whose allocations count even if the decision machine does not track them under this resource.
     """
 
     resource: str
@@ -65,7 +65,7 @@ class Shares:
     names: Mapping[str, Set[Name]]
 
     def taken_by(self, node: str, row: claims.Allocation) -> int:
-        """Return the parts that an allocation on a node has."""
+        """Return how many parts of this resource an allocation result on `node` consumes."""
         for name, amount in row.consumed if (row.driver, row.device) in self.names.get(node, ()) else ():
             if name == self.capacity or name == f"{row.driver}/{self.capacity}":
                 exact = amount + dict(row.fractions).get(name, 0)
@@ -74,7 +74,7 @@ class Shares:
 
 
 def able(suiting: Sequence[SharedDevice], asked: Asked) -> Counter[str]:
-    """Return by node how many devices could serve a request if they were free."""
+    """Count, per node, the devices that could serve the requested capacities if they were free."""
     serving = (
         each for each in suiting if each.usable and request_policies.consumed(each.capacities, asked) is not None
     )
@@ -84,7 +84,10 @@ def able(suiting: Sequence[SharedDevice], asked: Asked) -> Counter[str]:
 def of_capacities(
     name: str, every: Sequence[SharedDevice], suiting: Sequence[SharedDevice], asked: Asked
 ) -> Iterator[Shares]:
-    """Yield the capacities of `every` device of a class of which a request takes some, whichever suiting device it gets."""
+    """Yield a node resource for each capacity that the request consumes on all of the `suiting` devices.
+
+    The node totals are summed over `every` device of the class.
+    """
     taken = [each for device in suiting if (each := request_policies.consumed(device.capacities, asked)) is not None]
     for capacity in sorted(set.intersection(*map(set, taken))) if taken else ():
         having = [device for device in every if capacity in device.capacities]
@@ -97,14 +100,14 @@ def of_capacities(
             totals.update(dict.fromkeys(device.nodes, math.ceil(device.capacities[capacity].value / part)))
             for node in device.nodes:
                 names.setdefault(node, set()).add(device.name)
-        # The size is in the name, since the parts that pods hold mean another amount once a larger device has come.
+        # The name includes the size, because a part stands for a different amount once a larger device appears.
         called = f"the {capacity} ({largest}) of a device of class {name}"
         if (most := max(totals.values())) <= requests.UNBOUNDED:
             yield Shares(requests.parts_of(called, most), capacity, part, takes, totals, names)
 
 
 def of_counters(called: str, suiting: Sequence[SharedDevice]) -> Iterator[Shares]:
-    """Yield the devices of a kind of request as a resource that only runs out where all of them are blocked."""
+    """If any usable device consumes counters, yield a node resource that runs out only when all devices are blocked."""
     usable = [device for device in suiting if device.usable]
     if any(device.counted for device in usable):
         totals = Counter(node for device in usable for node in device.nodes)

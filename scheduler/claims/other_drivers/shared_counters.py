@@ -1,7 +1,7 @@
-"""Which devices of another driver can't be allocated, since devices that claims have use up their counters.
+"""Finds other drivers' devices that cannot be allocated because allocated devices have used up their shared counters.
 
-Each device is judged by itself, so none counts as blocked that kube-scheduler could still give out. A device takes its counters
-once, however many claims share it.
+Each device is evaluated on its own, so none counts as blocked that kube-scheduler could still allocate. A device
+consumes its counters once, however many claims share it.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,19 +14,19 @@ from scheduler.model import quantities
 from scheduler.objects import resource_slices
 
 Amounts = Mapping[tuple[str, str], Fraction]
-"""By counter set and counter."""
+"""Counter values, keyed by counter set and counter name."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Layout:
-    """The counters of a pool on one node, and what each device `takes`; the same object for nodes that publish the same."""
+    """A pool's shared counters on one node, and the amounts that each device consumes. Identical nodes share one object."""
 
     counters: Amounts
     takes: Mapping[str, Amounts]
 
 
 def layouts(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str, str, str], Layout]:
-    """Return the layouts of the pools that have counters, by node, driver and pool."""
+    """Return the shared counters and their use by each device, for every ``(node, driver, pool)`` that has counters."""
     pools: dict[tuple[str, str, str], list[resource_slices.ResourceSlice]] = {}
     for part in (part for part in slices if part.node and not part.problem):
         pools.setdefault((part.node, part.driver, part.pool), []).append(part)
@@ -39,7 +39,7 @@ def layouts(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str, 
 
 @lru_cache(maxsize=16384)
 def blocked(layout: Layout, held: frozenset[str]) -> frozenset[str]:
-    """Return the other devices of a pool for which the `held` ones leave too little."""
+    """Return the pool's unallocated devices that need more of a shared counter than the `held` devices leave."""
     left = dict(layout.counters)
     for name in held:
         for key, amount in layout.takes.get(name, {}).items():
@@ -63,7 +63,7 @@ def _layout(contents: frozenset[resource_slices.Content], counters: frozenset[re
 
 
 def _amounts(sets: Iterable[Mapping[str, Any]], named_by: str) -> Amounts:
-    """Return the counters of some sets; none where one can't be understood, which leaves all to kube-scheduler."""
+    """Parse the values of counter sets. If any is malformed, return {}, which leaves the check to kube-scheduler."""
     try:
         return {
             (each[named_by], name): quantities.parse(counter["value"])

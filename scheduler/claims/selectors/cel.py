@@ -1,13 +1,14 @@
-"""The expressions by which people select devices, as the API server takes them: CEL with the libraries of Kubernetes.
+"""Parses and compiles DRA device selectors, which are CEL expressions with the Kubernetes libraries.
 
-Understood is the environment of Kubernetes 1.37: all operators and literals, the macros in `cel_macros`, and the functions in
-`cel_methods`. Literals of protobuf messages are not, and are refused. Types are checked only while an expression runs: the
-API server has checked them before. It also bounds what an expression costs; here one ends after `cel_device.MAX_STEPS` steps.
+The environment is that of Kubernetes 1.37: all operators and literals, the macros in `cel_macros`, and the functions in
+`cel_methods`. Protobuf message literals are rejected. Types are checked only at run time, because the API server has
+already checked them. It also limits an expression's cost, whereas evaluation here stops after `cel_device.MAX_STEPS`
+steps.
 
 References
 ----------
 github.com/google/cel-spec, language definition: grammar, precedence, and how ``&&`` and ``||`` absorb errors.
-k8s.io/apiserver/pkg/cel/environment: which libraries there are.
+k8s.io/apiserver/pkg/cel/environment: the available libraries.
 """
 
 import re
@@ -23,12 +24,15 @@ from scheduler.claims.selectors.cel_terms import Run
 from scheduler.claims.selectors.libraries import conversions
 
 MAX_LENGTH = 10 * 1024
-"""Characters of an expression, as in the API."""
+"""The maximum number of characters in an expression, as in the API."""
 MAX_TOKENS = 4000
 MAX_DEPTH = 40
 MAX_CHAIN = 32
 TOKENS_PER_STEP = 20
-"""Of a loop's terms, in each turn. To the API server constants cost nothing, so it accepts loops over thousands of them."""
+"""Each loop iteration costs one step for this many tokens in its body.
+
+The API server considers constants free, so it accepts loops that contain thousands of them.
+"""
 
 TOKEN = re.compile(
     r"""(?:\s|//[^\n]*(?:\n|\Z))*(?:
@@ -56,13 +60,7 @@ class Program:
     run: Run
 
     def holds(self, device: Device) -> bool:
-        """Return what the expression says of a device.
-
-        Raises
-        ------
-        CelError
-            It fails, or its value is no truth value.
-        """
+        """Return whether the device matches. Raise `CelError` if evaluation fails or the result is not a Boolean."""
         device.steps[0] = 0
         try:
             value = self.run(device)
@@ -117,12 +115,12 @@ def _tokens(text: str) -> list[tuple[str, str]]:
 
 @dataclass(slots=True)
 class _Parser:
-    """Recursive descent; every method returns a function of the device.
+    """A recursive-descent parser for CEL. Each grammar rule returns a function that evaluates it on a device.
 
     Attributes
     ----------
     variables : list of str
-        Names that the macros around the present place have bound.
+        The names bound by the enclosing macros.
     """
 
     tokens: list[tuple[str, str]]
@@ -144,7 +142,7 @@ class _Parser:
         return word
 
     def accept(self, *signs: str) -> str:
-        """Take one of some signs, "" where something else comes."""
+        """Consume and return the next token if it is one of `signs`. Otherwise return ""."""
         return self.take() if self.kind == "sign" and self.word in signs else ""
 
     def expect(self, sign: str) -> None:
@@ -232,7 +230,7 @@ class _Parser:
             return cel_terms.items(self.several(lambda: (bool(self.accept("?")), self.choice()), "]"))
         if self.accept("{"):
             return cel_terms.entries(self.several(self.entry, "}"))
-        if self.accept("."):  # a name that no variable hides
+        if self.accept("."):  # A leading dot marks a global name, which variables cannot shadow.
             return self.named(self.name("."))
         kind, word = self.kind, self.take()
         if kind == "name":
@@ -245,11 +243,11 @@ class _Parser:
         return lambda _: value
 
     def names_function(self, library: str) -> bool:
-        """Return whether a call such as ``sets.contains(`` goes on here. Without the call, a variable hides the library."""
+        """Return whether the next tokens complete a call such as ``sets.contains(``. If not, a variable may shadow it."""
         return library + "".join(self.ahead(2)) in _DOTTED and self.ahead(3)[2:] == ["("]
 
     def entry(self) -> tuple[bool, Run, Run]:
-        """Read an entry of a map."""
+        """Parse an entry of a map literal into ``(is optional, key, value)``."""
         is_optional, key = bool(self.accept("?")), self.choice()
         self.expect(":")
         return is_optional, key, self.choice()
@@ -281,7 +279,7 @@ class _Parser:
         raise CelError(f"{word} is not understood")
 
     def field(self, name: str) -> Run:
-        """Read a field of ``device``."""
+        """Return the evaluator for ``device.<name>``, or raise `CelError` if there is no such field."""
         try:
             return cel_terms.FIELDS[name]
         except KeyError:
@@ -312,7 +310,7 @@ class _Parser:
         return cel_terms.call(run, name, self.arguments(")"))
 
     def macro(self, of: Run, name: str) -> Run:
-        """Read the variables of a macro, and its terms, in which those are bound."""
+        """Parse a macro call's variables and the expressions in which they are bound, and return its evaluator."""
         macro, counts, most = cel_macros.MACROS[name]
         variables: list[str] = []
         while len(variables) < min(counts) or (len(variables) < max(counts) and self.ahead(2)[1:] == [","]):
@@ -327,7 +325,7 @@ class _Parser:
         return macro(of, variables, [cel_terms.costing((self.at - start) // TOKENS_PER_STEP, first), *others])
 
     def bound(self) -> Run:
-        """Read ``cel.bind(variable, value, term)``."""
+        """Parse the arguments of ``cel.bind(variable, value, term)``."""
         variable = self.name("cel.bind(")
         self.expect(",")
         value = self.choice()
@@ -347,9 +345,9 @@ class _Parser:
         return self.several(self.choice, end)
 
     def several(self, read: Callable[[], Item], end: str) -> list[Item]:
-        """Read what commas part, up to a closing sign."""
+        """Parse a comma-separated list of items with `read`, up to and including the token `end`."""
         parts: list[Item] = []
-        self.at += self.ahead(2) == [",", end]  # the last comma may stand alone
+        self.at += self.ahead(2) == [",", end]  # Even an empty list may have a trailing comma.
         while not self.accept(end):
             parts.append(read())
             if not self.accept(","):

@@ -20,11 +20,11 @@ from scheduler.objects import resource_slices
 
 
 class CelError(ValueError):
-    """An expression can't be evaluated; the message says what in it."""
+    """A CEL expression cannot be compiled or evaluated."""
 
 
 class IdentityRead(CelError):
-    """An expression reads what differs from node to node, the uuid or NVLink domain: it has to be asked for each of them."""
+    """An expression reads a node-specific attribute (a UUID or NVLink domain), so it must be evaluated per node."""
 
 
 class MissingField(CelError):
@@ -32,19 +32,19 @@ class MissingField(CelError):
 
 
 class Quantity(Fraction):
-    """A quantity; only its own methods apply to it."""
+    """A Kubernetes quantity in CEL. It supports its own methods but no arithmetic operators."""
 
     __slots__ = ()
 
 
 class DecimalQuantity(Quantity):
-    """A quantity that Kubernetes keeps with decimal places, such as ``1.5Gi``: it is no integer there, even if it is whole."""
+    """A quantity such as ``1.5Gi`` that Kubernetes stores as a decimal, so `isInteger` is false even if it is whole."""
 
     __slots__ = ()
 
 
 class Uint(int):
-    """An integer without a sign, which CEL does not add to one with a sign."""
+    """CEL's unsigned integer, which cannot be mixed with signed integers in arithmetic."""
 
     __slots__ = ()
 
@@ -54,14 +54,14 @@ NUMBERS = (int, Uint, float)
 
 @dataclass(frozen=True, slots=True, order=True)
 class Duration:
-    """A length of time."""
+    """A CEL duration, in nanoseconds."""
 
     ns: int
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Timestamp:
-    """A moment since 1970, and the offset from UTC with which it was written."""
+    """A CEL timestamp: nanoseconds since the Unix epoch, and the UTC offset that it was written with."""
 
     ns: int
     offset_s: int = field(default=0, compare=False)
@@ -76,24 +76,24 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Optional:
-    """What ``.?name`` gives; `content` is empty or has the value."""
+    """A CEL optional value, as produced by ``.?name``. `content` is empty or holds the value."""
 
     content: tuple[Any, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Device:
-    """One device.
+    """The ``device`` variable of a CEL selector, together with the state of the current evaluation.
 
     Attributes
     ----------
     attributes, capacity : dict of domain to dict of name to value
     read : set of str
-        Names of attributes and capacities whose values were read so far.
+        The names of the attributes and capacities read so far.
     variables : dict of name to value
-        What macros have bound.
+        The variables bound by macros.
     steps : list of int
-        One number: the steps of all loops so far.
+        A one-element list with the evaluation steps used so far.
     """
 
     driver: str
@@ -107,37 +107,37 @@ class Device:
 
 
 class Domains(dict[str, Any]):
-    """Attributes or capacities by domain; a domain that a device lacks has nothing in it."""
+    """A device's attributes or capacities by domain. In CEL, looking up a missing domain gives an empty map."""
 
 
 class Map(dict[Any, Any]):
-    """A map that an expression has made: its keys are no names of attributes."""
+    """A map built by an expression, as opposed to a map of device attributes."""
 
 
 Counts = int | tuple[int, ...]
-"""How many arguments a function takes, beside the value whose method it is."""
+"""The allowed argument counts of a function, not counting a method's receiver."""
 
 Function = tuple[Counts, Callable[..., Any]]
 
 MAX_STEPS = 100_000
-"""Of one evaluation: each turn of a loop, and every `ITEMS_PER_STEP` items or characters that are worked on or made."""
+"""The cost limit of one evaluation. A step is one loop iteration, or `ITEMS_PER_STEP` items or characters processed."""
 
 ITEMS_PER_STEP = 10
 
 MAX_SIZE = 100_000
-"""Items of a list, or characters of a text, that an expression makes."""
+"""The maximum length of a list or string that an expression builds."""
 
 COMPLAINT = object()
-"""What ``validate()`` says of a text. Only Kubernetes has the words."""
+"""A placeholder for an error message of ``validate()``, whose exact text Muster does not reproduce."""
 
 IDENTITY = object()
-"""Value of attributes that differ from node to node."""
+"""A placeholder for attribute values that differ from node to node, such as UUIDs."""
 
 BROKEN = object()
-"""Value of attributes and capacities that are not understood."""
+"""A placeholder for attribute and capacity values that cannot be parsed."""
 
 PRODUCTS = {model.name: product for product, model in gpu_models.PRODUCTS.items()}
-"""Names that NVML reports, by ours."""
+"""Maps Muster's GPU model names to the product names that NVML reports."""
 
 SEMVER = re.compile(r"(\d{1,20})\.(\d{1,20})\.(\d{1,20})(?:-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]+)?", re.ASCII)
 
@@ -146,7 +146,7 @@ _NANO = Fraction(1, 10**9)
 
 
 def device(driver: str, entry: Mapping[str, Any]) -> Device:
-    """Return the device of an entry of a slice; a value that is not understood is an error only where it is read."""
+    """Convert a ResourceSlice entry into a CEL device. A malformed value fails only when an expression reads it."""
     body = entry.get("basic", entry)
     attributes = {key: _value(key, value) for key, value in (body.get("attributes") or {}).items()}
     capacity = {key: _capacity(value) for key, value in (body.get("capacity") or {}).items()}
@@ -156,7 +156,7 @@ def device(driver: str, entry: Mapping[str, Any]) -> Device:
 
 
 def identified(device: Device, identities: Mapping[tuple[str, str], str]) -> Device:
-    """Return a device with the identities that it has on its node, by device and attribute."""
+    """Return a copy of the device with its `IDENTITY` placeholders replaced by one node's actual values."""
     attributes = {
         domain: {name: identities[device.name, name] if value is IDENTITY else value for name, value in values.items()}
         for domain, values in device.attributes.items()
@@ -165,9 +165,9 @@ def identified(device: Device, identities: Mapping[tuple[str, str], str]) -> Dev
 
 
 def _as_nvidia(device: Device) -> Device:
-    """Add our driver's attributes under the domain of NVIDIA's, so that selectors that were written for that one hold.
+    """Copy the attributes and capacities of Muster's driver into NVIDIA's domain, so that NVIDIA selectors match.
 
-    The names are the same. Only the product has the name that NVML reports.
+    Only `productName` changes, to the name that NVML reports.
     """
     own = device.attributes.get(claims.DRIVER, {})
     named = {"productName": PRODUCTS.get(own["productName"], own["productName"])} if "productName" in own else {}
@@ -177,7 +177,7 @@ def _as_nvidia(device: Device) -> Device:
 
 
 def _by_domain(driver: str, values: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
-    """Group by domain; names without one are of the driver."""
+    """Group values by the domain prefix of their names. Unqualified names belong to the driver's domain."""
     by_domain: dict[str, dict[str, Any]] = {}
     for key, value in values.items():
         domain, _, name = key.rpartition("/")
@@ -205,7 +205,7 @@ def _capacity(value: Mapping[str, Any]) -> Any:
 
 
 def to_quantity(text: Any) -> Quantity:
-    """Parse a quantity. Kubernetes rounds it up to billionths, reads ``Gi`` as 0, and lets no binary one pass 64 bits."""
+    """Parse a quantity as Kubernetes does: round up to billionths, read ``Gi`` as 0, and cap binary ones at 64 bits."""
     written = str(text)
     if not written or not written.isascii():
         raise CelError(f"{text!r} is not a quantity")
@@ -224,7 +224,7 @@ def to_quantity(text: Any) -> Quantity:
 
 
 def _is_kept_whole(text: str) -> bool:
-    """Return whether ``resource.ParseQuantity`` makes an integer of 64 bits and a power of ten without a sign of a quantity."""
+    """Return whether Go's ``resource.ParseQuantity`` stores the quantity as an int64 with a non-negative exponent."""
     suffix = text.lstrip("+-0123456789.")
     whole, _, fraction = text.removesuffix(suffix).lstrip("+-0").partition(".")
     if suffix.endswith("i"):
@@ -233,7 +233,6 @@ def _is_kept_whole(text: str) -> bool:
 
 
 def to_version(text: Any) -> Version:
-    """Parse a semantic version."""
     match = SEMVER.fullmatch(text) if isinstance(text, str) else None
     if match is None:
         raise CelError(f"{text!r} is not a semantic version")
@@ -242,11 +241,9 @@ def to_version(text: Any) -> Version:
 
 
 def known(device: Device, value: Any, name: str) -> Any:
-    """Return an attribute's value and note that it was read.
+    """Record that the attribute `name` was read, and return its value.
 
-    Raises
-    ------
-    IdentityRead
+    Raise `IdentityRead` if the value is node-specific, and `CelError` if it is malformed.
     """
     device.read.add(name)
     if value is IDENTITY:
@@ -257,7 +254,7 @@ def known(device: Device, value: Any, name: str) -> Any:
 
 
 def readable(value: Any) -> Any:
-    """Return a value that is read as a part of its map or list, if it is known."""
+    """Return `value` unchanged, or raise `CelError` if it is a placeholder such as `IDENTITY` or `BROKEN`."""
     if value is IDENTITY:
         raise IdentityRead("an attribute tells apart devices that are equal to a plan")
     if value is BROKEN:
@@ -268,7 +265,7 @@ def readable(value: Any) -> Any:
 
 
 def same(a: Any, b: Any) -> bool:
-    """Compare as CEL does: values of different types differ."""
+    """Return whether two values are equal in CEL. Except for numbers, values of different types are unequal."""
     if type(readable(a)) in NUMBERS and type(b) in NUMBERS:
         return bool(float(a) == float(b) if float in (type(a), type(b)) else a == b)
     if isinstance(a, Optional) and isinstance(b, Optional):
@@ -291,7 +288,8 @@ def compare(a: Any, b: Any) -> int:
     numbers = type(a) in NUMBERS and type(b) in NUMBERS
     if not numbers and (type(a) is not type(b) or not isinstance(a, (bool, str, bytes, Duration, Timestamp))):
         raise CelError(f"no order between {kind_of(a)} and {kind_of(b)}")
-    if numbers and float in (type(a), type(b)):  # CEL rounds the integer, and Python would not
+    # CEL converts the integer to a double, whereas Python compares exactly.
+    if numbers and float in (type(a), type(b)):
         a, b = float(a), float(b)
     if not (a <= b or a > b):
         raise CelError("NaN has no order")
@@ -299,7 +297,7 @@ def compare(a: Any, b: Any) -> int:
 
 
 def holds(item: Any, of: Any) -> bool:
-    """Return whether a list or a map has an item."""
+    """Return whether `item` is an element of a list or a key of a map, like CEL's ``in``."""
     if isinstance(of, list):
         return any(same(item, member) for member in of)
     if isinstance(of, Map):
@@ -312,28 +310,28 @@ def holds(item: Any, of: Any) -> bool:
 
 
 def string(value: Any) -> str:
-    """Return a value that has to be a string."""
+    """Return `value`, or raise `CelError` if it is not a string."""
     if not isinstance(value, str):
         raise CelError(f"a string is expected, got {kind_of(value)}")
     return value
 
 
 def listed(value: Any) -> list[Any]:
-    """Return a value that has to be a list."""
+    """Return `value`, or raise `CelError` if it is not a list."""
     if not isinstance(value, list):
         raise CelError(f"a list is expected, got {kind_of(value)}")
     return value
 
 
 def content(value: Any) -> tuple[Any, ...]:
-    """Return the content of a value that has to be optional."""
+    """Return an optional's content as a tuple of at most one item, or raise `CelError` for any other value."""
     if not isinstance(value, Optional):
         raise CelError(f"an optional value is expected, got {kind_of(value)}")
     return value.content
 
 
 def integer(value: int, kind: type[int] = int) -> int:
-    """Return a number as an int or a `Uint`, if it fits."""
+    """Return `value` as an `int` or `Uint`, or raise `CelError` if it overflows that 64-bit type."""
     least = 0 if kind is Uint else -(1 << 63)
     if not least <= value < least + (1 << 64):
         raise CelError(f"{value} does not fit into 64 bits{' without a sign' * (kind is Uint)}")
@@ -341,7 +339,7 @@ def integer(value: int, kind: type[int] = int) -> int:
 
 
 def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
-    """Return the function that says whether another one takes its arguments."""
+    """Return a predicate that is true if `parse` accepts its arguments without raising `ValueError`."""
 
     def run(*arguments: Any) -> bool:
         try:
@@ -354,33 +352,36 @@ def succeeds(parse: Callable[..., Any]) -> Callable[..., bool]:
 
 
 def parses(parse: Callable[..., Any]) -> Callable[..., bool]:
-    """Return a function such as ``isIP``: it says whether another one takes a string, and fails on other values."""
+    """Return a predicate like ``isIP``, which is true if `parse` accepts a string and raises for other types."""
     takes = succeeds(parse)
     return lambda text, *more: takes(string(text), *more)
 
 
 def check_size(size: int) -> None:
-    """Refuse to make a list or a text that is too long."""
+    """Raise `CelError` if a new list or string of this length would exceed `MAX_SIZE`."""
     if size > MAX_SIZE:
         raise CelError(f"Muster makes no list or text that is longer than {MAX_SIZE}")
 
 
 def spend(device: Device, steps: int) -> None:
-    """Count steps of an evaluation, and end it after too many."""
+    """Add `steps` to the evaluation's cost, and raise `CelError` once it exceeds `MAX_STEPS`."""
     device.steps[0] += steps
     if device.steps[0] > MAX_STEPS:
         raise CelError(f"Muster ends a selector after {MAX_STEPS} steps")
 
 
 def made(device: Device, value: Any) -> Any:
-    """Return a new value, and count the steps of making it: a loop may keep many."""
+    """Charge evaluation steps for the length of a newly built value, and return it. A loop may retain many such values."""
     if isinstance(value, (str, bytes, list)):
         spend(device, len(value) // ITEMS_PER_STEP)
     return value
 
 
 def weigh(device: Device, values: list[Any], times: int = 1) -> None:
-    """Count the steps of going through values some times, with all that is in them: a list may hold another one often."""
+    """Charge evaluation steps for traversing `values` recursively `times` times.
+
+    The top-level length would not do, because a list can contain another list many times.
+    """
     left, items = list(values), 0
     while left:
         value = left.pop()
@@ -392,7 +393,7 @@ def weigh(device: Device, values: list[Any], times: int = 1) -> None:
 
 
 def kind_of(value: Any) -> str:
-    """Return what messages call a value."""
+    """Describe a value's type for error messages, such as "a string"."""
     if value is COMPLAINT:
         return "a message of validate() (Muster does not have its words)"
     kinds = {str: "a string", bool: "a truth value", int: "an integer", list: "a list", DecimalQuantity: "quantity"}

@@ -1,4 +1,4 @@
-"""Terms that bind a variable: loops over lists and maps, and ``cel.bind``."""
+"""The CEL macros that bind variables: loops over lists and maps, and ``cel.bind``."""
 
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -12,18 +12,18 @@ from scheduler.claims.selectors.libraries import lists
 
 Names = Sequence[str]
 Macro = Callable[[Run, Names, Sequence[Run]], Run]
-"""Called with the list, the names of the variables, and the terms in which they are bound."""
+"""Builds a macro's evaluator from its receiver, its variable names, and the expressions in which they are bound."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Deferred:
-    """The value of a variable that may fail, and does so only if it is read."""
+    """A lazily evaluated variable, whose error is raised only if the variable is read."""
 
     read: Callable[[], Any]
 
 
 def variable(name: str) -> Run:
-    """Return the value of a variable."""
+    """Return an evaluator that reads a bound variable."""
 
     def run(device: Device) -> Any:
         value = device.variables[name]
@@ -33,7 +33,7 @@ def variable(name: str) -> Run:
 
 
 def bind(name: str, value: Run, term: Run) -> Run:
-    """Return ``cel.bind(name, value, term)``; a value that is never read may fail."""
+    """Return an evaluator for ``cel.bind(name, value, term)``. An error in `value` is raised only if it is read."""
 
     def run(device: Device) -> Any:
         try:
@@ -54,9 +54,9 @@ def _with(device: Device, variables: Mapping[str, Any]) -> Device:
 
 
 def _each(of: Run, names: Names, device: Device) -> Iterator[tuple[Any, Device]]:
-    """Yield the first variable of each turn of a loop, with the device for which all are bound.
+    """Yield, for each loop iteration, the first variable's value and a copy of the device with all variables bound.
 
-    One variable gets the items of a list, or the keys of a map. Two get indexes and items, or keys and values.
+    A single variable gets a list's items or a map's keys. Two get indexes and items, or keys and values.
     """
     items = of(device)
     pairs: Iterator[tuple[Any, Any]]
@@ -75,7 +75,7 @@ def _each(of: Run, names: Names, device: Device) -> Iterator[tuple[Any, Device]]
 
 
 def _any(decisive: bool) -> Macro:
-    """Return ``exists`` (decisive true) or ``all``: one decisive item wins over the others' errors."""
+    """Return the macro ``exists`` if `decisive`, else ``all``. An item that decides the result suppresses errors."""
 
     def macro(of: Run, names: Names, terms: Sequence[Run]) -> Run:
         test = cel_terms.truth(terms[0])
@@ -98,7 +98,7 @@ def _any(decisive: bool) -> Macro:
 
 
 def _passing(of: Run, names: Names, tests: Sequence[Run], device: Device) -> Iterator[tuple[Any, Device]]:
-    """Yield the turns of a loop in which some tests hold."""
+    """Yield the loop iterations of `_each` for which all `tests` are true."""
     truths = [cel_terms.truth(test) for test in tests]
     return ((first, bound) for first, bound in _each(of, names, device) if all(test(bound) for test in truths))
 
@@ -175,4 +175,4 @@ MACROS: dict[str, tuple[Macro, tuple[int, ...], int]] = {
     "optMap": (_opt_map(False), (1,), 1),
     "optFlatMap": (_opt_map(True), (1,), 1),
 }
-"""Each with how many variables it may bind, and how many terms it takes at most."""
+"""Maps each macro name to its builder, its allowed numbers of variables, and its maximum number of expressions."""

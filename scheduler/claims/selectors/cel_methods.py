@@ -18,12 +18,9 @@ from scheduler.claims.selectors.libraries import addresses, conversions, lists, 
 
 
 def call(receiver: Any, name: str, arguments: list[Any], count: linear_regex.Count | None = None) -> Any:
-    """Call a method; one that searches for a pattern tells `count` of its work.
+    """Call a CEL method on `receiver`. Regular expression methods report their cost to `count`.
 
-    Raises
-    ------
-    CelError
-        There is no such method of such a value here.
+    Raise `CelError` if the receiver has no such method or the call fails.
     """
     for kind, methods in METHODS:
         if isinstance(receiver, kind) and name in methods:
@@ -34,12 +31,7 @@ def call(receiver: Any, name: str, arguments: list[Any], count: linear_regex.Cou
 
 
 def function(name: str, arguments: list[Any]) -> Any:
-    """Call a function.
-
-    Raises
-    ------
-    CelError
-    """
+    """Call a global CEL function by name, and raise `CelError` if it fails."""
     counts, run = FUNCTIONS[name]
     return _called(name, counts, run, arguments, 0)
 
@@ -204,7 +196,7 @@ FUNCTIONS: dict[str, cel_device.Function] = {
 }
 
 LIBRARIES = tuple(sorted({"cel", *(name.partition(".")[0] for name in FUNCTIONS if "." in name)}))
-"""First names of functions that have two."""
+"""The namespaces of qualified functions, such as ``sets`` in ``sets.contains``."""
 
 PAIRWISE = frozenset({"distinct", "sets.contains", "sets.intersects", "sets.equivalent", "matches", "find", "findAll"})
-"""These hold each item or character of their first value against each of their last."""
+"""The functions whose cost is the product of their operands' lengths."""

@@ -1,4 +1,4 @@
-"""What the terms of an expression do: functions of a device, put together by the parser in `cel`."""
+"""Builds evaluators for CEL's operators and terms. An evaluator is a function of a device, and `cel` composes them."""
 
 import math
 import operator
@@ -47,7 +47,7 @@ def literal(word: str) -> Any:
 
 
 def _piece(piece: re.Match[str], prefix: str) -> bytes:
-    """Return the UTF-8 of one escape, or of the characters between two."""
+    """Decode one escape sequence, or one run of unescaped characters, of a literal into bytes."""
     escape = piece[1]
     if escape is None or len(escape) == 1:
         return (ESCAPES[escape] if escape else piece[0]).encode()
@@ -62,7 +62,7 @@ def _number(word: str) -> int | float:
 
 
 def arithmetic(sign: str, a: Run, b: Run) -> Run:
-    """Return ``a + b`` and the like; also for times, and for texts and lists, which are put together."""
+    """Return an evaluator for a binary arithmetic operator on numbers or times. ``+`` also joins strings and lists."""
 
     def run(device: Device) -> Any:
         left, other = a(device), b(device)
@@ -80,7 +80,7 @@ def arithmetic(sign: str, a: Run, b: Run) -> Run:
 
 
 def _calculated(sign: str, a: Any, b: Any) -> Any:
-    """Calculate as 64-bit numbers do: division goes towards zero, and what does not fit is an error."""
+    """Apply an arithmetic operator with 64-bit semantics: integer division truncates, and overflow is an error."""
     if sign in ("/", "%") and isinstance(a, int):
         if not b:
             raise CelError("division by zero")
@@ -96,7 +96,7 @@ def _calculated(sign: str, a: Any, b: Any) -> Any:
 
 
 def negative(run: Run) -> Run:
-    """Return ``-a``."""
+    """Return an evaluator for ``-a``."""
 
     def negate(device: Device) -> Any:
         value = run(device)
@@ -110,7 +110,7 @@ def negative(run: Run) -> Run:
 
 
 def costing(steps: int, term: Run) -> Run:
-    """Return a term that counts as some steps each time."""
+    """Wrap an evaluator so that each call charges `steps` against the cost limit."""
 
     def run(device: Device) -> Any:
         cel_device.spend(device, steps)
@@ -120,7 +120,7 @@ def costing(steps: int, term: Run) -> Run:
 
 
 def logic(terms: Sequence[Run], decisive: bool) -> Run:
-    """Return ``a || b || ...`` (decisive true) or ``a && b && ...``: one decisive term wins over the others' errors."""
+    """Return an evaluator for ``||`` if `decisive`, else for ``&&``. A term that decides the result suppresses errors."""
 
     def run(device: Device) -> bool:
         failed: CelError | None = None
@@ -138,12 +138,15 @@ def logic(terms: Sequence[Run], decisive: bool) -> Run:
 
 
 def graver(first: CelError | None, second: CelError) -> CelError:
-    """Return the error to report of two. A term that reads an identity may still decide once that is known."""
+    """Return the error to report: the first, unless the second is an `IdentityRead`.
+
+    A term that raised `IdentityRead` may still decide the result when it is evaluated per node.
+    """
     return second if first is None or isinstance(second, cel_device.IdentityRead) else first
 
 
 def relation(sign: str, a: Run, b: Run) -> Run:
-    """Return a comparison, or ``a in b``."""
+    """Return an evaluator for a comparison or for ``a in b``."""
     if sign == "in":
         return _in(a, b)
     if sign in ("==", "!="):
@@ -153,7 +156,10 @@ def relation(sign: str, a: Run, b: Run) -> Run:
 
 
 def _equal(device: Device, a: Any, b: Any, is_strict: bool) -> bool:
-    """Return whether two values are the same. To Kubernetes, ``version == 'text'`` is an error, and ``!=`` is true."""
+    """Return whether two values are equal. With `is_strict`, comparing a library type with another type is an error.
+
+    In Kubernetes, ``version == 'text'`` is an error, but ``version != 'text'`` is true.
+    """
     for kind in _EQUAL_TO_THEIR_LIKE if is_strict else ():
         if isinstance(a, kind) and not isinstance(b, kind) and b is not None:
             raise CelError(f"no '==' between {cel_device.kind_of(a)} and {cel_device.kind_of(b)}")
@@ -175,17 +181,17 @@ def _in(a: Run, b: Run) -> Run:
 
 
 def choice(test: Run, yes: Run, no: Run) -> Run:
-    """Return ``test ? yes : no``."""
+    """Return an evaluator for ``test ? yes : no``."""
     return lambda device: yes(device) if _bool(test(device)) else no(device)
 
 
 def negated(run: Run) -> Run:
-    """Return ``!a``."""
+    """Return an evaluator for ``!a``."""
     return lambda device: not _bool(run(device))
 
 
 def truth(run: Run) -> Run:
-    """Return ``!!a``."""
+    """Wrap an evaluator so that it raises `CelError` unless its result is a Boolean, like ``!!a``."""
     return lambda device: _bool(run(device))
 
 
@@ -197,7 +203,7 @@ def _bool(value: Any) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Member:
-    """A term that reads a member, in parts: ``has`` asks only for the last."""
+    """An evaluator for member access. It keeps the container and the key apart so that ``has`` can test for the key."""
 
     of: Run
     key: Run
@@ -207,7 +213,7 @@ class _Member:
 
 
 def item(of: Run, key: Run) -> Run:
-    """Return ``of.key`` or ``of[key]``; CelError where it is missing."""
+    """Return an evaluator for ``of.key`` or ``of[key]``, which raises `CelError` if the key is missing."""
     return _Member(of, key)
 
 
@@ -232,7 +238,7 @@ def _item(device: Device, value: Any, key: Any) -> Any:
 
 
 def _shown(key: Any) -> str:
-    """Return a key for a message. Written out, a list that holds another one often would have no end."""
+    """Format a key for an error message. Containers show only their type, because nested lists can be enormous."""
     return repr(key) if isinstance(key, (str, int, float)) else f"({cel_device.kind_of(key)})"
 
 
@@ -243,12 +249,12 @@ def _is_index(key: Any, values: list[Any]) -> bool:
 
 
 def optional(of: Run, name: str) -> Run:
-    """Return ``of.?name``."""
+    """Return an evaluator for ``of.?name``."""
     return optional_item(of, lambda _: name)
 
 
 def optional_item(of: Run, key: Run) -> Run:
-    """Return ``of[?key]``."""
+    """Return an evaluator for ``of[?key]``."""
     return lambda device: _optional(device, of(device), key(device))
 
 
@@ -264,12 +270,12 @@ def _optional(device: Device, value: Any, key: Any) -> cel_device.Optional:
 
 
 def items(terms: Sequence[tuple[bool, Run]]) -> Run:
-    """Return a list. A term with a true flag, ``?term``, is optional and adds its content."""
+    """Return an evaluator for a list literal. A flagged term (``?term``) is included only if it has a value."""
     return lambda device: [value for is_optional, term in terms for value in _values(is_optional, term(device))]
 
 
 def entries(terms: Sequence[tuple[bool, Run, Run]]) -> Run:
-    """Return a map. An entry with a true flag, ``?key: term``, is there if its optional term has a value."""
+    """Return an evaluator for a map literal. A flagged entry (``?key: term``) is included only if it has a value."""
     return lambda device: cel_device.Map(
         (map_key(key(device)), value)
         for is_optional, key, term in terms
@@ -282,14 +288,14 @@ def _values(is_optional: bool, value: Any) -> tuple[Any, ...]:
 
 
 def map_key(value: Any) -> Any:
-    """Return a value that has to be able to be the key of a map."""
+    """Return `value`, or raise `CelError` if it cannot be a map key."""
     if not isinstance(value, (str, int, float)):
         raise CelError(f"{cel_device.kind_of(value)} is no key of a map")
     return value
 
 
 def call(of: Run, name: str, arguments: list[Run]) -> Run:
-    """Return ``of.name(arguments)``."""
+    """Return an evaluator for the method call ``of.name(arguments)``."""
     if name in ("or", "orValue") and len(arguments) == 1:
         return _otherwise(of, arguments[0], name == "orValue")
 
@@ -301,7 +307,7 @@ def call(of: Run, name: str, arguments: list[Run]) -> Run:
 
 
 def function(name: str, arguments: list[Run]) -> Run:
-    """Return ``name(arguments)``."""
+    """Return an evaluator for the function call ``name(arguments)``."""
     if name == "matches" and arguments:
         return call(arguments[0], name, arguments[1:])
     return lambda device: cel_device.made(device, cel_methods.function(name, _arguments(device, name, arguments)))
@@ -312,7 +318,7 @@ def _counter(device: Device) -> Callable[[int], None]:
 
 
 def _arguments(device: Device, name: str, terms: list[Run]) -> list[Any]:
-    """Return the values for a function, and count the steps that it takes for them."""
+    """Evaluate a function's arguments, and charge evaluation steps according to their size."""
     values = [term(device) for term in terms]
     if name in cel_methods.PAIRWISE and values and isinstance(other := values[:2][-1], (str, list)):
         cel_device.weigh(device, values[:1], len(other) or 1)
@@ -322,7 +328,7 @@ def _arguments(device: Device, name: str, terms: list[Run]) -> list[Any]:
 
 
 def _otherwise(of: Run, other: Run, unwraps: bool) -> Run:
-    """Return ``of.or(other)`` or ``of.orValue(other)``; the other term may fail where it is not needed."""
+    """Return an evaluator for ``of.or(other)``, or ``of.orValue(other)`` if `unwraps`. `other` is evaluated lazily."""
 
     def run(device: Device) -> Any:
         first = of(device)
@@ -334,8 +340,8 @@ def _otherwise(of: Run, other: Run, unwraps: bool) -> Run:
 
 
 def _has(argument: Run, device: Device) -> bool:
-    """Return whether a member is there; an identity is, though its value can't be read."""
-    if not isinstance(argument, _Member):  # a field of the device
+    """Implement CEL's ``has()``. A node-specific attribute counts as present although its value cannot be read."""
+    if not isinstance(argument, _Member):  # The top-level fields of ``device`` always exist.
         return True
     of, key = argument.of(device), argument.key(device)
     try:
@@ -345,12 +351,12 @@ def _has(argument: Run, device: Device) -> bool:
 
 
 def whole_device(device: Device) -> cel_device.Map:
-    """Return ``device`` as a value."""
+    """Return the ``device`` variable as a CEL map of all its fields."""
     return cel_device.Map((name, read(device)) for name, read in FIELDS.items())
 
 
 FUNCTIONS: dict[str, Callable[[Run, Device], Any]] = {"has": _has}
-"""Called with the argument itself; those of values are in `cel_methods.FUNCTIONS`."""
+"""The functions that receive their argument unevaluated. All others are in `cel_methods.FUNCTIONS`."""
 
 FIELDS: dict[str, Run] = {
     "driver": lambda device: device.driver,
@@ -358,4 +364,4 @@ FIELDS: dict[str, Run] = {
     "attributes": lambda device: cel_device.Domains(device.attributes),
     "capacity": lambda device: cel_device.Domains(device.capacity),
 }
-"""Of ``device``."""
+"""The evaluators for the top-level fields of ``device``."""

@@ -1,6 +1,6 @@
-"""Regular expressions in time linear to the text, as RE2 has them: the author of a selector can't stop the scheduler.
+"""RE2-style regular expressions that run in linear time, so that a selector cannot stall the scheduler.
 
-The pattern becomes a list of steps, and all ways through it are followed at once, in the order in which it prefers them.
+A pattern is compiled into instructions. A Pike VM then runs all threads through them at once, in priority order.
 
 References
 ----------
@@ -15,26 +15,26 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 MAX_STEPS = 5000
-"""Of a program; a repetition is written out."""
+"""The maximum number of instructions in a compiled pattern. Counted repetitions are unrolled."""
 MAX_REPEAT = 1000
 MAX_WORK = 1_000_000
-"""Steps that are taken for one text. A search for all matches may read the rest of the text again after each."""
+"""The maximum number of steps per text. A search for all matches may rescan the rest of the text after each match."""
 
 MAX_LENGTH = 10 * 1024
-"""Characters of a pattern. A selector can put together a longer one than it can spell."""
+"""The maximum length of a pattern. By concatenation, a selector can build a pattern longer than itself."""
 
 Suits = Callable[[str], bool]
 Count = Callable[[int], None]
-"""Is told how many steps a search has written and taken, also where it fails."""
+"""A callback that receives the number of instructions that a search compiled and ran, even if it fails."""
 
 
 class PatternError(ValueError):
-    """A pattern that RE2 does not take, or that is too large."""
+    """A pattern is not valid RE2 syntax, or exceeds a limit."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """One step: a character that `suits`, a place that `holds`, or a fork to `targets`, the preferred first."""
+    """One instruction: match a character (`suits`), assert a position (`holds`), or branch to `targets` by priority."""
 
     suits: Suits | None = None
     holds: str = ""
@@ -90,11 +90,10 @@ def search(pattern: str, text: str, count: Count | None = None) -> bool:
 
 
 def find_all(pattern: str, text: str, most: int = -1, count: Count | None = None) -> list[str]:
-    """Return the first matches that do not overlap, all if `most` is negative. An empty one right after another is none.
+    """Return the first `most` non-overlapping matches, or all if `most` is negative.
 
-    Raises
-    ------
-    PatternError
+    An empty match directly after another match is skipped. Raise `PatternError` if the pattern is invalid or too
+    costly.
 
     Examples
     --------
@@ -112,14 +111,14 @@ def find_all(pattern: str, text: str, most: int = -1, count: Count | None = None
 
 @dataclass(slots=True)
 class _Matcher:
-    """Runs a program on a text. A way is a place in the program, with the place in the text at which it began."""
+    """Runs a compiled pattern on a text. Each thread is an instruction index with the offset where its match began."""
 
     program: list[_Step]
     text: str
     work: int = 0
 
     def matches(self, most: int) -> list[str]:
-        """Return what `find_all` does."""
+        """Return the first `most` non-overlapping matches, or all if `most` is negative."""
         matches: list[str] = []
         at, end = 0, -1
         while len(matches) != most and at <= len(self.text) and (span := self.first(at)):
@@ -130,7 +129,7 @@ class _Matcher:
         return matches
 
     def first(self, start: int) -> tuple[int, int] | None:
-        """Return where the preferred one of the leftmost matches from some place on begins and ends."""
+        """Return the span of the leftmost, highest-priority match at or after `start`, or None."""
         ways: dict[int, int] = {}
         best = None
         for at in range(start, len(self.text) + 1):
@@ -143,7 +142,7 @@ class _Matcher:
             for place, begin in ways.items():
                 if place == len(self.program) - 1:
                     best = begin, at
-                    break  # the pattern likes the remaining ways less
+                    break  # The remaining threads have lower priority.
                 suits = self.program[place].suits
                 if suits is not None and at < len(self.text) and suits(self.text[at]):
                     self.follow(place + 1, begin, after, at + 1)
@@ -153,7 +152,7 @@ class _Matcher:
         return best
 
     def follow(self, start: int, begin: int, reached: dict[int, int], at: int) -> None:
-        """Add what can be reached from a step without reading a character."""
+        """Add to `reached` every instruction reachable from `start` at offset `at` without consuming a character."""
         left = [start]
         while left:
             place = left.pop()
@@ -176,7 +175,7 @@ def _holds(place: str, text: str, at: int) -> bool:
     return border is (place == "b")
 
 
-@lru_cache(maxsize=32)  # one may take megabytes
+@lru_cache(maxsize=32)  # A compiled pattern can take megabytes.
 def _compiled(pattern: str) -> list[_Step]:
     if len(pattern) > MAX_LENGTH:
         raise PatternError(f"Muster reads no pattern of more than {MAX_LENGTH} characters")
@@ -191,7 +190,7 @@ def _compiled(pattern: str) -> list[_Step]:
 
 @dataclass(slots=True)
 class _Parser:
-    """Recursive descent; every method returns what writes the steps."""
+    """A recursive-descent parser for RE2 patterns. Each grammar rule returns a function that emits its instructions."""
 
     text: str
     at: int = 0
@@ -208,7 +207,7 @@ class _Parser:
         return char
 
     def read(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        """Take what a pattern matches here, if it does."""
+        """Consume and return a match of `pattern` at the current position, or return None."""
         match = pattern.match(self.text, self.at)
         self.at = match.end() if match else self.at
         return match
@@ -232,7 +231,7 @@ class _Parser:
         return emit if parts else _nothing
 
     def repeated(self, part: _Emit) -> _Emit:
-        """Read the repetition after a part."""
+        """Parse an optional quantifier, such as ``*`` or ``{2,5}``, and apply it to `part`."""
         counted = _COUNTED.match(self.text, self.at)
         if self.peek() not in ("*", "+", "?") and not counted:
             return part
@@ -274,7 +273,7 @@ class _Parser:
         before = self.flags
         if head := self.read(_GROUP):
             self.flags = before.union(head[1] or "").difference(head[2] or "")
-            if head[3] == ")":  # for the rest of the group around it
+            if head[3] == ")":  # The flags apply to the rest of the enclosing group.
                 return _nothing
         elif self.peek() == "?":
             raise PatternError("the flags of a group are not understood")
@@ -285,7 +284,7 @@ class _Parser:
         return emit
 
     def cased(self, suits: Suits, negated: bool = False) -> Suits:
-        """Return a class with the other case of its letters where the flag ``i`` is set; a negation comes after that."""
+        """Make a character predicate case-insensitive if the flag ``i`` is set, and then negate it if `negated`."""
 
         def folded(char: str) -> bool:
             return any(len(other) == 1 and suits(other) for other in (char, char.lower(), char.upper()))
@@ -294,7 +293,7 @@ class _Parser:
         return _not(own) if negated else own
 
     def escaped_class(self, char: str) -> Suits | None:
-        """Read the class that follows a character, if that is a backslash and one does."""
+        r"""Parse a class escape such as ``\d`` or ``\pL`` if `char` is the backslash that starts one, else return None."""
         if char != "\\":
             return None
         if self.peek().lower() in CLASSES:
@@ -311,7 +310,7 @@ class _Parser:
         while not parts or self.peek() != "]":
             parts.append(self.class_part())
         self.at += 1
-        # Each step of a repetition asks about the same character, and a class may have thousands of parts.
+        # Every instruction of a repetition tests the same character, and a class may have thousands of parts.
         return lru_cache(maxsize=1)(lambda char: any(part(char) for part in parts) is not negated)
 
     def class_part(self) -> Suits:
@@ -356,7 +355,7 @@ def _any_char(_: str) -> bool:
 
 
 def _nothing(program: list[_Step]) -> None:
-    """Write a step that only goes on, so that repetitions of nothing count towards `MAX_STEPS` too."""
+    """Emit a no-op instruction, so that repetitions of an empty pattern also count towards `MAX_STEPS`."""
     _append(program, _Step(targets=(len(program) + 1,)))
 
 
@@ -379,7 +378,7 @@ def _append(program: list[_Step], step: _Step) -> None:
 
 
 def _fork(program: list[_Step], ways: list[_Emit]) -> None:
-    """Write several ways beside each other."""
+    """Emit the instructions for an alternation of `ways`."""
     start, starts, ends = len(program), [], []
     _append(program, _Step())
     for way in ways:
@@ -393,7 +392,7 @@ def _fork(program: list[_Step], ways: list[_Emit]) -> None:
 
 
 def _repeat(program: list[_Step], part: _Emit, least: int, most: int | None, lazy: bool) -> None:
-    """Write a part `least` times, and as often again as it may come; without end where `most` is None."""
+    """Emit instructions that match `part` from `least` to `most` times, or without limit if `most` is None."""
 
     def either(again: int, on: int) -> _Step:
         return _Step(targets=(on, again) if lazy else (again, on))

@@ -1,1 +1,1 @@
-"""The functions of CEL and of the libraries that Kubernetes adds, by subject; `cel_methods` gives them their names."""
+"""The functions of CEL and of the Kubernetes CEL libraries, by subject. `cel_methods` registers them by name."""

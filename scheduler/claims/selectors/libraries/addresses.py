@@ -18,7 +18,7 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 @dataclass(frozen=True, slots=True)
 class Cidr:
-    """A range as it was written: its address may have bits behind the prefix."""
+    """A CIDR range as written, whose address may have host bits set."""
 
     address: Address
     bits: int
@@ -27,17 +27,16 @@ class Cidr:
         return f"{self.address}/{self.bits}"
 
     def masked(self) -> "Cidr":
-        """Return it without the bits behind the prefix."""
+        """Return the range with its host bits cleared."""
         return Cidr(ipaddress.ip_network(str(self), strict=False).network_address, self.bits)
 
     def contains(self, other: "Cidr") -> bool:
-        """Return whether another range is within it."""
         alike = other.address.version == self.address.version and other.bits >= self.bits
         return alike and Cidr(other.address, self.bits).masked() == self.masked()
 
 
 def ip(text: Any) -> Address:
-    """Return ``ip(text)``; Kubernetes takes neither zones nor IPv4 written as IPv6."""
+    """Implement CEL's ``ip(text)``. Like Kubernetes, it rejects zones and IPv4-mapped IPv6 addresses."""
     address = ipaddress.ip_address(cel_device.string(text))
     if isinstance(address, ipaddress.IPv6Address) and (address.scope_id or address.ipv4_mapped is not None):
         raise CelError(f"{text!r} has a zone, or is an IPv4 address written as IPv6")
@@ -45,7 +44,7 @@ def ip(text: Any) -> Address:
 
 
 def cidr(text: Any) -> Cidr:
-    """Return ``cidr(text)``."""
+    """Implement CEL's ``cidr(text)``, which parses a CIDR range."""
     before, _, bits = cel_device.string(text).rpartition("/")
     if not re.fullmatch("0|[1-9][0-9]{0,2}", bits) or int(bits) > ip(before).max_prefixlen:
         raise CelError(f"{text!r} is no range of addresses")

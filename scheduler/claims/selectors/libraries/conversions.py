@@ -19,7 +19,7 @@ from scheduler.claims.selectors.libraries import addresses, named_formats, times
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """What ``type()`` gives."""
+    """A CEL type as a value, which ``type()`` returns."""
 
     name: str
 
@@ -46,11 +46,11 @@ TYPES: dict[type, str] = {
     ipaddress.IPv6Address: "net.IP",
     addresses.Cidr: "net.CIDR",
 }
-"""A class stands before those from which it is derived."""
+"""Maps Python classes to CEL type names. Subclasses must precede their base classes."""
 
 
 def type_of(value: Any) -> Type:
-    """Return ``type(value)``."""
+    """Implement CEL's ``type(value)``."""
     for kind, name in TYPES.items():
         if isinstance(value, kind):
             return Type(name)
@@ -62,7 +62,7 @@ def _impossible(value: Any, name: str) -> CelError:
 
 
 def to_int(value: Any) -> int:
-    """Return ``int(value)``."""
+    """Implement CEL's conversion ``int(value)``."""
     if isinstance(value, (Duration, Timestamp)):
         return value.ns if isinstance(value, Duration) else value.ns // times.SECOND
     if isinstance(value, float) and value <= -(1 << 63):
@@ -73,14 +73,14 @@ def to_int(value: Any) -> int:
 
 
 def to_uint(value: Any) -> int:
-    """Return ``uint(value)``."""
+    """Implement CEL's conversion ``uint(value)``."""
     if (type(value) in cel_device.NUMBERS and value >= 0) or (isinstance(value, str) and re.fullmatch("[0-9]+", value)):
         return cel_device.integer(int(value), Uint)
     raise _impossible(value, "uint")
 
 
 def to_double(value: Any) -> float:
-    """Return ``double(value)``."""
+    """Implement CEL's conversion ``double(value)``."""
     if type(value) in cel_device.NUMBERS:
         return float(value)
     if isinstance(value, str) and re.fullmatch("(?![-+][nN])[-+._A-Za-z0-9]+", value):
@@ -91,7 +91,7 @@ def to_double(value: Any) -> float:
 
 
 def to_bool(value: Any) -> bool:
-    """Return ``bool(value)``."""
+    """Implement CEL's conversion ``bool(value)``."""
     if value is True or value in ("true", "TRUE", "True", "t", "T", "1"):
         return True
     if value is False or value in ("false", "FALSE", "False", "f", "F", "0"):
@@ -100,12 +100,12 @@ def to_bool(value: Any) -> bool:
 
 
 def to_bytes(value: Any) -> bytes:
-    """Return ``bytes(value)``."""
+    """Implement CEL's conversion ``bytes(value)``."""
     return value if isinstance(value, bytes) else cel_device.string(value).encode()
 
 
 def to_text(value: Any) -> str:
-    """Return ``string(value)``."""
+    """Implement CEL's conversion ``string(value)``."""
     match value:
         case bool():
             return str(value).lower()

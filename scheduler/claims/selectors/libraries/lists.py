@@ -15,7 +15,7 @@ from scheduler.claims.selectors.cel_device import CelError, Duration, Optional
 
 
 def numbers(count: int) -> list[int]:
-    """Return ``lists.range(count)``."""
+    """Return the integers from 0 to ``count - 1``, for CEL's ``lists.range``."""
     if count < 0:
         raise CelError(f"no list has {count} items")
     cel_device.check_size(count)
@@ -23,28 +23,28 @@ def numbers(count: int) -> list[int]:
 
 
 def contains(values: Any, others: Any) -> bool:
-    """Return ``sets.contains(values, others)``."""
+    """Return whether `values` contains every item of `others`, for CEL's ``sets.contains``."""
     cel_device.listed(values)
     return all(cel_device.holds(other, values) for other in cel_device.listed(others))
 
 
 def intersects(values: Any, others: Any) -> bool:
-    """Return ``sets.intersects(values, others)``."""
+    """Return whether the two lists have an item in common, for CEL's ``sets.intersects``."""
     cel_device.listed(values)
     return any(cel_device.holds(other, values) for other in cel_device.listed(others))
 
 
 def sorted_by(values: list[Any], keys: list[Any]) -> list[Any]:
-    """Return values in the order of their keys, which have one type."""
+    """Sort `values` by the parallel list `keys`, which must all have the same orderable type."""
     if len(set(map(type, keys))) > 1:
         raise CelError("what is sorted has to be of one type")
     for key in keys:
-        cel_device.compare(key, key)  # each needs an order
+        cel_device.compare(key, key)  # Raises if the key is not orderable.
     return [values[at] for at in sorted(range(len(keys)), key=keys.__getitem__)]
 
 
 def unwrapped(values: Any) -> list[Any]:
-    """Return ``optional.unwrap(values)``."""
+    """Return the values of the non-empty optionals in a list, for CEL's ``optional.unwrap``."""
     return [value for optional in cel_device.listed(values) for value in cel_device.content(optional)]
 
 
@@ -65,14 +65,14 @@ def _sum(values: list[Any]) -> Any:
         return Duration(cel_device.integer(sum(value.ns for value in values)))
     if kind is not float:
         return cel_device.integer(sum(values), int if kind is int else cel_device.Uint)
-    return functools.reduce(float.__add__, values)  # the built-in sum of newer Pythons rounds otherwise than Go does
+    return functools.reduce(float.__add__, values)  # In newer Python versions, `sum` rounds differently from Go.
 
 
 def _extreme(pick: Callable[..., Any]) -> cel_device.Function:
     def run(values: list[Any]) -> Any:
         if not values:
             raise CelError("the list is empty")
-        cel_device.compare(values[0], values[0])  # a single value needs an order too
+        cel_device.compare(values[0], values[0])  # Even a single value must be orderable.
         return pick(values, key=functools.cmp_to_key(cel_device.compare))
 
     return 0, run

@@ -23,7 +23,7 @@ Test = Callable[[str], bool]
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """One of `TESTS`."""
+    """A CEL named format, such as ``dns1123Label``. `name` is a key of `TESTS`."""
 
     name: str
 
@@ -33,7 +33,7 @@ def _like(pattern: str, most: int = cel_device.MAX_SIZE) -> Test:
 
 
 def _prefix(test: Test) -> Test:
-    """Return the test of a name's beginning: Kubernetes reads a last dash, with the character before it, as a letter."""
+    """Adapt a name validator to name prefixes. Kubernetes treats a final dash and the character before it as a letter."""
     return lambda text: test(f"{text[:-2]}a" if len(text) > 1 and text.endswith("-") else text)
 
 
@@ -73,10 +73,10 @@ TESTS: dict[str, Test] = {
 
 
 def named(name: Any) -> cel_device.Optional:
-    """Return ``format.named(name)``."""
+    """Implement CEL's ``format.named(name)``: an optional with the format, or an empty one for an unknown name."""
     return cel_device.Optional((Format(name),) if cel_device.string(name) in TESTS else ())
 
 
 def validate(own: Format, text: Any) -> cel_device.Optional:
-    """Return nothing for a text that has a format, and else a list of one complaint."""
+    """Return an empty optional if `text` has the format, and otherwise one with a list of one placeholder error."""
     return cel_device.Optional(() if TESTS[own.name](cel_device.string(text)) else ([cel_device.COMPLAINT],))

@@ -25,7 +25,7 @@ _UPPER = str.maketrans(string.ascii_lowercase, string.ascii_uppercase)
 
 
 def _text(answer: Callable[..., Any], counts: cel_device.Counts = 1) -> cel_device.Function:
-    """Return a method whose first argument is a string."""
+    """Wrap `answer` as a CEL string method that checks that its first argument is a string."""
     return counts, lambda text, other, *more, **named: answer(text, cel_device.string(other), *more, **named)
 
 
@@ -68,7 +68,7 @@ def _last_index(text: str, part: str, start: int | None = None) -> int:
 
 
 def quote(text: Any) -> str:
-    """Return ``strings.quote(text)``."""
+    """Return the string escaped and in double quotes, for CEL's ``strings.quote``."""
     return '"' + "".join(_QUOTED.get(char, char) for char in cel_device.string(text)) + '"'
 
 
@@ -106,7 +106,7 @@ def _clause(verb: str, precision: int, value: Any) -> str:
 
 
 def _english(verb: str, precision: int, number: float) -> str:
-    """Write a number for readers of American English. With ``%e``, Kubernetes takes the precision for a width."""
+    """Format a number for ``%f`` or ``%e`` in the en-US locale. For ``%e``, Kubernetes uses the precision as a width."""
     if not math.isfinite(number):
         word = "NaN" if math.isnan(number) else "∞" if number > 0 else "-∞"
         return word if verb == "f" else word.rjust(precision)
@@ -130,7 +130,7 @@ def _plain(value: Any) -> str:
 
 
 def _member(value: Any) -> str:
-    """Write a value of a list or a map, about as its literal."""
+    """Format an element of a list or map for ``%s``, approximately as a CEL literal."""
     text = _plain(value)
     if isinstance(value, (str, bytes)):
         return "b" * isinstance(value, bytes) + "".join(map(_printable, quote(text)))
@@ -171,4 +171,4 @@ SEARCHES: dict[str, cel_device.Function] = {
         lambda text, pattern, most=-1, *, count: linear_regex.find_all(pattern, text, most, count), (1, 2)
     ),
 }
-"""Their work does not show in their arguments: a short pattern may repeat a part a thousand times."""
+"""The regular expression methods. They report their own cost, because a short pattern can repeat a thousand times."""

@@ -20,7 +20,7 @@ SECOND = 10**9
 UNITS = {"ns": 1, "us": 1000, "µs": 1000, "μs": 1000, "ms": 10**6, "s": SECOND, "m": 60 * SECOND, "h": 3600 * SECOND}
 EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 FIRST_S, LAST_S = -62_135_596_800, 253_402_300_799
-"""Of the years 1 and 9999."""
+"""The range of valid timestamps in Unix seconds, from the year 1 to the year 9999."""
 
 _PART = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS)})")
 _MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(Z|[-+]\d\d:[0-5]\d)", re.ASCII)
@@ -49,7 +49,7 @@ def _duration(ns: int) -> Duration:
 
 
 def timestamp(value: Any) -> Timestamp:
-    """Return ``timestamp(value)``, of a text or of seconds since 1970."""
+    """Implement CEL's ``timestamp(value)``, for an RFC 3339 string or Unix seconds."""
     if isinstance(value, Timestamp):
         return value
     if type(value) is int:
@@ -70,7 +70,7 @@ def _timestamp(ns: int, offset_s: int) -> Timestamp:
 
 
 def added(sign: int, a: Duration | Timestamp, b: Duration | Timestamp) -> Duration | Timestamp | None:
-    """Return ``a + b`` (sign 1) or ``a - b``; None where CEL has no such sum."""
+    """Return ``a + sign * b``, or None if CEL does not define that operation for these types."""
     ns = a.ns + sign * b.ns
     if isinstance(b, Duration):
         return _timestamp(ns, a.offset_s) if isinstance(a, Timestamp) else _duration(ns)
@@ -80,7 +80,7 @@ def added(sign: int, a: Duration | Timestamp, b: Duration | Timestamp) -> Durati
 
 
 def text(value: Duration | Timestamp) -> str:
-    """Return ``string(value)``."""
+    """Format a duration in seconds, or a timestamp in RFC 3339, as CEL's ``string()`` does."""
     if isinstance(value, Duration):
         return f"{Decimal(repr(value.ns / SECOND)).normalize():f}s"
     moment = _local(value, datetime.timezone(datetime.timedelta(seconds=value.offset_s))).isoformat()
@@ -113,7 +113,7 @@ def _whole(unit: str) -> cel_device.Function:
 
 
 def _milliseconds(value: Timestamp, zone: str = "") -> int:
-    _zone(zone)  # no zone changes them, but an unknown one is an error
+    _zone(zone)  # The zone does not affect milliseconds, but an unknown zone is an error.
     return value.ns % SECOND // UNITS["ms"]
 
 

@@ -1,8 +1,9 @@
-"""URLs: absolute ones, and absolute paths.
+"""The Kubernetes CEL library for absolute URLs and absolute paths.
 
 References
 ----------
-k8s.io/apiserver/pkg/cel/library: urls. Go's package net/url: ``ParseRequestURI`` says what is one, ``Parse`` gives its parts.
+k8s.io/apiserver/pkg/cel/library: urls. Go's package net/url: ``ParseRequestURI`` validates a URL, and ``Parse`` splits
+it.
 """
 
 import ipaddress
@@ -25,7 +26,7 @@ _ESCAPED_PATH = re.compile(r"[\w.~!$&'()*+,;=:@\[\]%/-]*", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Url:
-    """The parts of a URL; `path` is escaped, and `opaque` stands for it where no slash follows the scheme."""
+    """The parts of a URL. `path` is escaped, and `opaque` replaces it if no slash follows the scheme."""
 
     scheme: str
     user: str = ""
@@ -37,7 +38,7 @@ class Url:
 
 
 def check(text: Any) -> None:
-    """Check that a text is what ``isURL`` accepts. To that a ``#`` is a character like any other."""
+    """Raise `ValueError` unless CEL's ``isURL`` accepts the text. This check treats ``#`` as an ordinary character."""
     _parsed(cel_device.string(text), "", is_request=True)
 
 
