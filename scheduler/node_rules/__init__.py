@@ -1,1 +1,1 @@
-"""Which nodes pods can have: one module per rule, the interface in `framework`, their order in `registry`."""
+"""The rules that decide which nodes a pod may use, one per module. `framework` defines them and `registry` orders them."""

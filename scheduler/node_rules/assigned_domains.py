@@ -1,4 +1,4 @@
-"""Domains that others have chosen for a gang, as the domain or the places that the engine keeps to."""
+"""Restricts a gang to the topology domains that Kueue assigned, or that its leader pod runs in."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -14,24 +14,26 @@ from scheduler.workloads import kueue_domains, observed_gangs, well_known
 
 
 class AssignedDomains(framework.NodeRule):
-    """Binds a gang to the domains that Kueue or its leader chose, and replaces the labels in its rules by levels."""
+    """Restricts a gang to the domains chosen by Kueue or its leader pod, and converts its topology keys to levels."""
 
     def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
-        """Return a request without Kueue's node selector: the gang has the whole assignment, in which pods may swap."""
+        """Remove Kueue's topology node selector from the request.
+
+        The gang carries the whole assignment instead, so its pods may swap domains.
+        """
         assigned = kueue_domains.levels_of(pod, context.objects)
         return request.with_nodes(lambda own: own.without(assigned)) if assigned else request
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang as `confined` does."""
         return confined(seen, context.compiled.topology, context.compiled.spellings)
 
 
 def confined(
     observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]
 ) -> observed_gangs.ObservedGang:
-    """Return a gang in the terms of the cluster: bound to what was chosen for it, its caps by the names of levels.
+    """Restrict the gang to its assigned domains, and convert the node labels in its rules to topology levels.
 
-    One domain for all roles binds the gang as a whole; several bind each role rank by rank.
+    A single domain for all roles restricts the gang as a whole. Otherwise each role gets its domains rank by rank.
     """
     if observed.gang is None:
         return observed
@@ -63,7 +65,7 @@ def confined(
 
 
 def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
-    """Say that pods may use no node of the domain that was chosen for them, and what helps; "" where they may."""
+    """Return a message suffix with a remedy if pods are allowed on no node of their assigned domain, otherwise ""."""
     roles = observed.gang.roles if observed.gang and observed.within else ()
     admitted = {role.name: admissions.admitted(fleet, role.request.nodes) for role in roles}
     for assigned in observed.within:
@@ -92,7 +94,7 @@ def _names_labels(gang: gangs.Gang) -> bool:
 
 
 def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> gangs.Gang:
-    """Return a gang whose pods have caps for levels of the cluster, instead of for node labels."""
+    """Convert the node labels in the gang's spread and anti-affinity rules to levels, dropping rules that have no level."""
     apart = gang.apart and replace(gang.apart, level=level_of(gang.apart.level, spellings))
     if apart is not None and fleet.tree.level_index(apart.level) is None:
         apart = None
@@ -110,10 +112,10 @@ def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str
 def _caps(
     count: int, fleet: topologies.Topology, spellings: Mapping[str, str], pod: requests.PodRequest
 ) -> tuple[tuple[str, int], ...]:
-    """Return the caps of a pod by level; a label that is no level of the cluster is left to kube-scheduler.
+    """Return a request's maximum pods per domain, by level. Labels that are not levels are left to kube-scheduler.
 
-    Pods that have to be spread evenly are within the skew wherever they are, as long as no domain has more than the skew.
-    Only where there are too few domains for that, each gets its equal part.
+    A topology spread constraint holds as long as no domain has more than `maxSkew` pods, so that is its cap. If there
+    are too few domains for `count` pods, the cap rises to an even share.
     """
     by_level: dict[str, int] = {}
     for label, most in pod.caps:
@@ -130,13 +132,13 @@ def _caps(
 
 
 def level_of(label: str, spellings: Mapping[str, str]) -> str:
-    """Return the level of the cluster that a node label names."""
+    """Return the name of the topology level for a node label. The hostname label and "" mean the node level."""
     return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
 
 
 @fleet_caches.per_fleet(256)
 def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
-    """Return whether the values of a label part the nodes that have it as the domains of a level do."""
+    """Return whether a label's values correspond one-to-one to a level's domains, on the nodes that have the label."""
     column = admissions.labelled(fleet, label)
     pairs = set(zip(column.code.tolist(), fleet.tree.ancestor[level].tolist(), strict=True))
     named = [(code, vertex) for code, vertex in pairs if column.values[code] is not None]
@@ -144,16 +146,16 @@ def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
 
 
 def is_level(label: str, fleet: topologies.Topology, spellings: Mapping[str, str]) -> bool:
-    """Return whether kube-scheduler, which compares the values of a label, sees the domains of a level in it.
+    """Return whether a label's values, which kube-scheduler compares, identify exactly the domains of a level.
 
-    It does not where racks of two blocks have one name, or where a label ``zone`` stands beside the well-known one.
+    They do not if racks in two blocks have the same name, or if a label ``zone`` exists beside the standard zone label.
     """
     level = fleet.tree.level_index(level_of(label, spellings))
     return level is not None and (label == levels.HOSTNAME or _are_alike(fleet, label, level))
 
 
 def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
-    """Return the name of a chosen domain in the cluster; what was written where the cluster has no such domain."""
+    """Resolve an assigned domain to its name in the topology tree, or return the given name if it is not found."""
     compiled = fleet.tree
     level = level_of(assigned.level, spellings)
     index = compiled.level_index(level)
@@ -175,13 +177,13 @@ def _domain(assigned: observed_gangs.AssignedDomain, fleet: topologies.Topology,
 
 @lru_cache(maxsize=4)
 def _by_hostname(fleet: topologies.Topology) -> dict[str, str]:
-    """Return the names of nodes by their hostname label, as far as that label is stored."""
+    """Map hostname labels to node names, for the nodes whose hostname label is stored."""
     return {value: node.name for node in fleet.nodes for key, value in node.labels if key == levels.HOSTNAME}
 
 
 @lru_cache(maxsize=64)
 def _called(compiled: trees.CompiledTree, level: int) -> dict[str, list[int]]:
-    """Return the domains of a level by their full name and by its last part, which is the value of their label."""
+    """Index a level's vertices by their full name and by its last component, which is their label value."""
     by_name: dict[str, list[int]] = {}
     for vertex in compiled.domains_at(level):
         name = compiled.names[vertex]

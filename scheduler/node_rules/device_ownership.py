@@ -1,4 +1,4 @@
-"""Nodes whose devices lack the ownership taint: kube-scheduler allocates there too, and Muster does not compete with it."""
+"""Avoids racing with kube-scheduler on nodes whose devices lack Muster's ownership taint, where both could allocate."""
 
 from collections.abc import Sequence
 
@@ -16,19 +16,23 @@ def _competes(pod: pods.Pod) -> bool:
 COMPETITORS = subscriptions.Topic(
     ("templates", "namespaces", subscriptions.PUBLISHED_DEVICES), _competes, only_unbound=True
 )
-"""The pods of other allocators that wait, and the devices that suit them."""
+"""Changes to the pending pods of other allocators, and to the devices that they could use."""
 
 _INPUTS = subscriptions.Topic((*COMPETITORS.kinds, *world.FLEET, "classes"), _competes)
-"""The same for the cache: to empty that is cheaper than to wake gangs, so it follows every change of a node."""
+"""The changes that invalidate the cache of contested nodes.
+
+It adds every node change to `COMPETITORS`, because clearing the cache is cheaper than waking gangs.
+"""
 
 
 class DeviceOwnership(framework.NodeRule):
-    """Keeps a pod off the nodes that are left to kube-scheduler, or for which its pods wait."""
+    """Excludes nodes whose devices are left to kube-scheduler, or are wanted by pods that it has yet to schedule."""
 
     def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
-        """Return a request without the nodes on which Muster would compete with another allocator.
+        """Exclude the nodes on which Muster would compete with another allocator.
 
-        Templates are not admitted: their pods may yet get the gate, and those that wait now will be gone.
+        This does not apply to pod templates. Their pods may still get the scheduling gate, and the current competitors will
+        be gone by then.
         """
         known = context.known
         if not known.live.unowned() or not pod.claims or not pod.uid or pod.node or pod.released:
@@ -49,10 +53,14 @@ class DeviceOwnership(framework.NodeRule):
 
 
 def manages_any(members: Sequence[pods.Pod], known: world.World) -> bool:
-    """Return whether any pod of a gang asks for devices that Muster plans."""
+    """Return whether any pod of a gang requests devices that Muster plans.
+
+    Pods for which that depends on node ownership are subscribed to device changes.
+    """
     for pod in (pod for pod in members if not (pod.node or pod.released)):
         if not (ownership.is_given(pod, known) or ownership.wants_other_devices(pod, known)):
-            known.subscribe(pod, subscriptions.DEVICES)  # whether it is adopted changes when a node changes hands
+            # Whether Muster adopts the pod depends on who owns each node's devices.
+            known.subscribe(pod, subscriptions.DEVICES)
     return any(
         (pod.claims and not ownership.has_foreign_claims(pod, known))
         or ownership.is_gated_for_plugin(pod, known)
@@ -62,7 +70,7 @@ def manages_any(members: Sequence[pods.Pod], known: world.World) -> bool:
 
 
 def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the nodes on which Muster yields to other allocators, and those of them that a pod of these waits for."""
+    """Return the nodes on which Muster yields to other allocators, and the subset that their pending pods could use."""
     machines = filter(None, map(known.live.machine, known.live.unowned()))
     shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
     waiting = known.indexed.of(known.indexed.waiting) if shared else ()
@@ -72,7 +80,7 @@ def _shared_nodes(known: world.World) -> tuple[frozenset[str], frozenset[str]]:
 
 
 def _wanted_nodes(pod: pods.Pod, known: world.World) -> frozenset[str]:
-    """Return the nodes with unowned devices that suit a pod's claims, or the extended resources that a class stands for."""
+    """Return the nodes with unowned devices that match a pod's claims or its DeviceClass-backed extended resources."""
     classes = (device_classes.of_resource(known.store["classes"].values(), resource) for resource, _ in pod.extended)
     by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
     return ownership.candidates((*ownership.planned_requests(pod, known), *by_limit), known).unowned

@@ -1,8 +1,8 @@
-"""What claims of other drivers mean to the pods that share them, and claims of ours to pods that have further ones.
+"""Node constraints for pods that share a ResourceClaim, of another driver or of Muster.
 
-kube-scheduler allocates a claim of another driver for the first pod that it binds, from any devices that this node can use.
-It binds the others only where these can be used, and gives them no further ones. It binds no pod for which
-``status.reservedFor`` of a claim is full.
+kube-scheduler allocates another driver's claim for the first pod that it binds, from any devices that this pod's node
+can access. It binds the claim's other pods only to nodes that can access the same devices. It binds no pod whose claim
+has a full ``status.reservedFor``.
 """
 
 import functools
@@ -19,14 +19,14 @@ from scheduler.objects import claims, pods, volumes
 from scheduler.workloads import observed_gangs, outlines, roles, well_known
 
 MAX_CONSUMERS = 256
-"""Entries that the API server takes in ``status.reservedFor`` of a claim."""
+"""The API server's limit on the entries in a claim's ``status.reservedFor``."""
 
 
 class DynamicResources(framework.NodeRule):
-    """Keeps pods to the nodes on which the devices of the claims that they share can be used."""
+    """Restricts pods to the nodes that can access the devices of their shared claims."""
 
     def pre_enqueue(self, pod: pods.Pod, known: world.World) -> None:
-        """Raise NotYet while a claim of a pod can't be reserved for it, or another gang has to get its devices first."""
+        """Raise `NotYet` if a claim cannot be reserved for the pod now, or must first be allocated for another gang."""
         if claim := shared_claims.being_deleted(pod, known):
             raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be recreated")
         if claim := shared_claims.given_up(pod, known):
@@ -37,13 +37,12 @@ class DynamicResources(framework.NodeRule):
             raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod has claims."""
         return bool(pod.claims)
 
     def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
-        """Return what is left of the nodes of a pod where the devices of these claims have to be usable."""
+        """Restrict `nodes` to those that can access the devices that the pod's shared claims have or are about to get."""
         several = [_nodes(claim) for claim in _allocated(pod, known)]
-        own = known.holders.get(pod.uid)  # what its own plan allocates is no news to a pod
+        own = known.holders.get(pod.uid)  # Claims allocated by the pod's own plan add no constraint.
         lent = shared_claims.borrowed(pod, known).values()
         several += [_nodes(claim) for claim in lent if claim.node and not (own and own == known.holders.get(claim.uid))]
         for claim in _unallocated(pod, known):
@@ -56,7 +55,7 @@ class DynamicResources(framework.NodeRule):
         return volumes.joined(nodes, several) if several else nodes
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang whose pods share a domain where they share a claim that is not allocated yet."""
+        """Require the gang's pods that share an unallocated claim to run where they can all access the same devices."""
         known, compiled = context.known, context.compiled
         gang, users = seen.gang, dict[str, list[observed_gangs.Member]]()
         for member in seen.members if gang else ():
@@ -76,10 +75,14 @@ class DynamicResources(framework.NodeRule):
 
 
 def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], known: world.World) -> requests.PodRequest:
-    """Return what a pod asks for, with the pods that use its devices; `filtered` applies the node rules to each."""
+    """Build a pod's request, including the resources of the pods that follow it to share its devices.
+
+    Claims that are counted for another pod are omitted. `filtered` applies the node rules to each pod.
+    """
     specs = pod_requests.asked(pod, known.store["claims"], known.store["templates"])
     if len(specs) > 1:
-        known.subscribe(pod, subscriptions.DEVICES)  # one may be for devices of another driver, which come later
+        # A claim may be for another driver's devices, which are not published yet.
+        known.subscribe(pod, subscriptions.DEVICES)
         for name in (*counted_with_others(pod, known), *shared_claims.borrowed(pod, known)):
             specs.pop(name, None)
     whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, known)))
@@ -91,7 +94,7 @@ def request_of(pod: pods.Pod, filtered: Callable[[pods.Pod], pods.Pod], known: w
 
 
 def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
-    """Return the names of a pod's claims whose devices are taken already, or count with another pod."""
+    """Return the pod's claims to omit from its request, because they are already allocated or counted for another pod."""
     placed, gang = bool(pod.place), known.gang_of(pod)
 
     def is_before(other: pods.Pod) -> bool:
@@ -110,7 +113,10 @@ def counted_with_others(pod: pods.Pod, known: world.World) -> set[str]:
 
 
 def full(pod: pods.Pod, known: world.World) -> str:
-    """Say which shared claim can't be reserved for a pod after the earlier pods of its gang; "" where all can."""
+    """Return a waiting message if a shared claim's `reservedFor` has no slot left for the pod, otherwise "".
+
+    The earlier pods of its gang take their slots first.
+    """
     gang = known.gang_of(pod)
     for claim in _reserving(pod, known) if gang is not None and not pod.node else ():
         asked = ("consumers", claim.uid, gang)
@@ -121,13 +127,13 @@ def full(pod: pods.Pod, known: world.World) -> str:
 
 
 Coming = Iterable[tuple[pods.Pod, int]]
-"""Pods that may not exist yet: templates, each with the number of its pods."""
+"""Pods that may not exist yet, as pairs of a template and a pod count."""
 
 
 def full_for(gang: str, coming: Coming, promised: Iterable[tuple[str, Coming]], known: world.World) -> str:
-    """Say which shared claim can't be reserved for the coming pods of a gang; "" where all can.
+    """Return a waiting message if a gang's future pods would overflow a shared claim's `reservedFor`, otherwise "".
 
-    `promised` are the other gangs, by key, whose pods come first.
+    `promised` lists the keys and future pods of other gangs, which take their slots first.
     """
     wanted = _consumers(coming, known)
     others = [(key, _consumers(theirs, known)) for key, theirs in promised] if wanted else []
@@ -164,14 +170,17 @@ def _living_users(claim: claims.Claim, known: world.World) -> list[pods.Pod]:
 
 
 def _taken(claim: claims.Claim, users: Iterable[pods.Pod], known: world.World) -> set[str]:
-    """Return the consumers that a claim has, or gets when the pods that were planned are bound."""
+    """Return the UIDs of a claim's current consumers, plus those of its pods that are already planned."""
     return {*claim.reserved, *(pod.uid for pod in users if pod.node or pod.released or pod.uid in known.planned)}
 
 
 def _late(
     claim: claims.Claim, gang: observed_gangs.Identity | None, known: world.World
 ) -> tuple[frozenset[str], int, int]:
-    """Return the pods of a gang for which a claim is full, how many consumers it has, and how many the gang adds."""
+    """Return the UIDs of the gang's pods that overflow a claim's `reservedFor`, its used slots, and the gang's demand.
+
+    Both counts are 0 if the claim has too few pods to overflow.
+    """
     keys = known.gangs.users(claim)
     if len(keys) + len(claim.reserved) <= MAX_CONSUMERS:
         return frozenset(), 0, 0
@@ -183,7 +192,10 @@ def _late(
 
 
 def _reserving(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
-    """Yield the claims that a pod names and is a consumer of: one that its PodGroup lists is reserved for the group."""
+    """Yield the pod's named claims in which it takes a `reservedFor` slot.
+
+    A claim that its PodGroup lists is skipped, because it is reserved for the group instead.
+    """
     named = [ref for ref in pod.claims if not ref.template]
     group = known.gangs.objects.get(well_known.POD_GROUP, pod.namespace, pod.group) if named and pod.group else None
     listed = ((group or {}).get("spec") or {}).get("resourceClaims") or ()
@@ -193,7 +205,10 @@ def _reserving(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
 
 
 def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[str, ...]], list[pods.Pod]]]:
-    """Yield for each claim that a pod's node would tie to some nodes of several sets: these sets, and its other pods."""
+    """Yield the possible node sets and the other pods of each shared claim whose location this pod would decide.
+
+    Such a claim is unallocated, has no placed pod, and matches devices that different sets of nodes can access.
+    """
     for claim in _unallocated(pod, known):
         others = list(_others(claim, pod, known))
         reaches = sorted({each.nodes for each in _groups(claim, known) if each.remote and each.nodes})
@@ -204,7 +219,7 @@ def undecided(pod: pods.Pod, known: world.World) -> Iterator[tuple[list[tuple[st
 def _on_one_node(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang whose pods with devices of their own share a node where they share a claim of ours."""
+    """Require the gang's members that share one of Muster's claims to run on one node, splitting roles as needed."""
     ranked = {member.pod.uid for member in seen.members}
     circles = shared_claims.circles((member.pod for member in seen.members), known) if len(ranked) > 1 else []
     circles = [circle for circle in circles if len(circle & ranked) > 1]
@@ -223,7 +238,10 @@ def _on_one_node(
 def _parts(
     role: gangs.Role, members: Iterable[observed_gangs.Member], circle: Mapping[str, int]
 ) -> Iterator[tuple[gangs.Role, list[observed_gangs.Member]]]:
-    """Yield a role with its pods for each run of pods that share the same claims; one with a topology stays whole."""
+    """Split a role into runs of consecutive pods that share claims, and yield each new role with its members.
+
+    A role that has topology constraints or missing pods is not split.
+    """
     own = sorted((member for member in members if member.role == role.name), key=lambda member: member.rank)
     if len(own) < role.count or role != gangs.Role(role.name, role.count, role.request):
         yield role, own
@@ -236,9 +254,10 @@ def _parts(
 
 
 def _level(reach: Mapping[str, Hashable], gpus: int, compiled: fleet.Compiled) -> str:
-    """Return the coarsest level whose domains each can use the same devices on all their nodes; "" where none is needed.
+    """Return the coarsest level at which all nodes of a domain can access the same devices, or "" if none is needed.
 
-    Devices may reach further than a domain, by a label that is no level. A gang that is too large for one gets no level.
+    Devices may span several domains, through a label that is not a level. In that case the result is also "" if no
+    domain has `gpus` GPUs.
     """
     topology, tree = compiled.topology, compiled.topology.tree
     rows = {topology.row[node]: devices for node, devices in reach.items() if node in topology.row}
@@ -254,7 +273,10 @@ def _level(reach: Mapping[str, Hashable], gpus: int, compiled: fleet.Compiled) -
 
 
 def _label(reach: Mapping[str, Hashable], compiled: fleet.Compiled) -> str:
-    """Return a label whose values say which devices a node can use; "" where there is none, or all use the same."""
+    """Return a node label whose values correspond one-to-one to the sets of accessible devices in `reach`.
+
+    Return "" if there is no such label, or if all nodes access the same devices.
+    """
     nodes = [(dict(node.labels), reach[node.name]) for node in compiled.topology.nodes if node.name in reach]
     kinds = len({devices for _, devices in nodes})
     for key in nodes[0][0] if kinds > 1 else ():
@@ -265,7 +287,7 @@ def _label(reach: Mapping[str, Hashable], compiled: fleet.Compiled) -> str:
 
 
 def _reach(claim: claims.Claim, known: world.World) -> dict[str, Hashable]:
-    """Return for each node which devices a claim may get there; nodes with equal values can use each other's."""
+    """Map each node to a key for the devices that the claim could get there. Nodes with equal keys can share the claim."""
     reach: dict[str, frozenset[Hashable]] = {}
     numbers: dict[tuple[str, ...], int] = {}
     for group in _groups(claim, known):
@@ -276,14 +298,14 @@ def _reach(claim: claims.Claim, known: world.World) -> dict[str, Hashable]:
 
 
 def _groups(claim: claims.Claim, known: world.World) -> Iterator[device_catalog.ForeignDevices]:
-    """Yield the devices that suit any request of a claim."""
+    """Yield the groups of other drivers' devices that match any request of the claim."""
     classes = known.device_classes()
     for way in (way for request in claim.spec.requests for way in request.alternatives or (request,)):
         yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, known.live.catalog()).groups
 
 
 def _unallocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
-    """Yield the claims of other drivers that a pod may share with others, and that have no devices yet."""
+    """Yield the pod's unallocated claims for other drivers that it may share with other pods."""
     for claim in (known.claim(pod.namespace, ref.claim) for ref in pod.claims if pod.group or not ref.template):
         if claim and claim.rows is None and ownership.concerns(claim.spec, known) is False:
             yield claim
@@ -305,7 +327,8 @@ def _allocated(pod: pods.Pod, known: world.World) -> Iterator[claims.Claim]:
 
 
 def _nodes(claim: claims.Claim) -> volumes.Terms:
-    why = f"the devices of claim {claim.name} can't be used there"  # until its last pod has ended
+    # This lasts until the claim's last pod has terminated.
+    why = f"the devices of claim {claim.name} can't be used there"
     if claim.node:
         return ((node_admission.only((claim.node,), why, causes.Source.ALLOCATED_CLAIMS),),)
     return tuple(

@@ -1,4 +1,4 @@
-"""The interface of a node rule, and the constraints that several rules add."""
+"""The `NodeRule` interface, and helpers for the constraints that several rules add."""
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -13,12 +13,12 @@ from scheduler.workloads import observed_gangs, outlines
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What a rule may read.
+    """The cluster state that node rules may read.
 
     Attributes
     ----------
     templates : Mapping of role to Pod, optional
-        Set for a gang whose pods do not exist yet; its members are then made of these.
+        Set if the gang's pods do not exist yet. Its members are then generated from these templates.
     """
 
     known: world.World
@@ -28,71 +28,74 @@ class Context:
 
 
 class NodeRule:
-    """One reason for which pods can't have some nodes. A rule overrides the hooks that it needs; they run in this order.
+    """A plugin that restricts the nodes that pods may use.
+
+    It overrides the hooks that it needs, which run in this order.
 
     Attributes
     ----------
     wake_ups : Topic, optional
-        The changes that may alter its answer for a gang with a pod that it `applies_to`. Changes of the gang's own pods, claims
-        and owners need none. A rule that depends on others only at times calls `World.subscribe` where it reads them.
+        The cluster changes after which a gang is evaluated again, if the rule applies to any of its pods. Changes to
+        the gang's own pods, claims and owners need not be listed. For an occasional dependency, call `World.subscribe`
+        where it is read.
     """
 
     wake_ups: subscriptions.Topic | None = None
 
     def pre_enqueue(self, pod: pods.Pod, known: world.World) -> None:
-        """Raise NotYet while a pod that exists can't be planned for any node."""
+        """Raise `NotYet` if an existing pod must wait regardless of the node."""
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
         """Return whether `amend` and `filter` are called for a pod or template that needs a node."""
         return False
 
     def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
-        """Return the nodes that earlier rules left a pod, with what no requirement can say: alternatives and preferences."""
+        """Return `nodes` with the constraints that `filter` cannot express: alternative terms and preferences."""
         return nodes
 
     def filter(self, pod: pods.Pod, context: Context) -> Iterable[Requirement]:
-        """Yield what the node of a pod has to fulfil."""
+        """Yield requirements that the pod's node must satisfy."""
         return ()
 
     def resources(self, pod: pods.Pod, known: world.World) -> Iterable[tuple[str, int]]:
-        """Yield what a pod takes of its node beside its requests, whether it waits or runs."""
+        """Yield the node resources that a pending or running pod uses beyond its requests, as name and amount."""
         return ()
 
     def admit(self, pod: pods.Pod, request: requests.PodRequest, context: Context) -> requests.PodRequest:
-        """Return the request with which a pod that exists is submitted, for what only holds at that moment."""
+        """Adjust an existing pod's request just before it is submitted, with constraints that hold only at that moment."""
         return request
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: Context) -> observed_gangs.ObservedGang:
-        """Return a gang with constraints between its pods, or with its problem."""
+        """Return the gang with constraints between its pods added, or with `problem` set if it cannot be planned."""
         return seen
 
 
 def requiring(nodes: node_admission.Admission, more: Iterable[Requirement]) -> node_admission.Admission:
-    """Return those of some nodes that fulfil further requirements."""
+    """Return the node constraints with the requirements in `more` added to their selector."""
     return replace(nodes, selector=tuple(sorted({*nodes.selector, *more})))
 
 
 def on_label(label: str, operator: str, values: Iterable[str], why: str, source: causes.Source) -> Requirement:
-    """Return a requirement on a topology key; the pods' terms mean a node's name by the hostname label."""
+    """Build a node requirement on a topology key. For the hostname label, it matches the node's name instead."""
     by_name = label == levels.HOSTNAME
     key = node_admission.NAME if by_name else label
     return Requirement(key, operator, tuple(values), field=by_name, passing=why, source=source)
 
 
 def map_caps(role: gangs.Role, caps_of: Callable[[requests.PodRequest], Iterable[tuple[str, int]]]) -> gangs.Role:
-    """Return a role with other limits of pods per domain, in each alternative of its request too."""
+    """Return the role with the per-domain pod limits of its request and all alternatives replaced by `caps_of`."""
     first, *others = (replace(each, caps=tuple(caps_of(each))) for each in (role.request, *role.request.alternatives))
     return replace(role, request=replace(first, alternatives=tuple(others)))
 
 
 def on_one_value(gang: gangs.Gang, roles: set[str], label: str) -> gangs.Gang:
-    """Return a gang of which some roles share one value of a node label that is no level."""
+    """Add a rule that all pods of `roles` run on nodes with the same value of `label`, which is not a topology level."""
     rule = gangs.LabelRule(label, "together", tuple(sorted(roles)))
     return replace(gang, label_rules=tuple(sorted({*gang.label_rules, rule})))
 
 
 def in_one_domain(gang: gangs.Gang, roles: set[str], level: str, tree: trees.CompiledTree) -> gangs.Gang:
-    """Return a gang of which some roles share one domain of a level, or of a finer one that they ask for themselves."""
+    """Require all pods of `roles` to share one domain of `level`, keeping any finer level that they already require."""
 
     def finer(constraint: gangs.TopologyConstraint) -> gangs.TopologyConstraint:
         has = tree.level_index(constraint.required) if constraint.required else -1
@@ -102,7 +105,8 @@ def in_one_domain(gang: gangs.Gang, roles: set[str], level: str, tree: trees.Com
     own = {role.name: finer(role.constraint) for role in gang.roles if role.name in roles}
     if len(roles) > 1:
         group = " and ".join(sorted(roles))
-        # A role is in one group at most, and a group has the coarsest level of its roles. Else all roles share the domain.
+        # A role can be in only one group, and a group has the coarsest level of its roles. If that prevents forming
+        # this group, constrain the whole gang instead.
         joined = {constraint.together for constraint in own.values()}
         able = joined == {group} or (joined == {""} and any(each.required == level for each in own.values()))
         own = {name: replace(constraint, together=group) for name, constraint in own.items()} if able else {}

@@ -1,7 +1,7 @@
-"""Affinity between pods, as node labels that a waiting pod may or may not find.
+"""Translates pod affinity and anti-affinity between gangs into requirements and preferences on node labels.
 
-kube-scheduler compares a pod with all others, and asks the others' anti-affinity too. LeaderWorkerSet and JobSet build their
-exclusive placement of such terms. Pods that are pinned count as if they ran on their node.
+Like kube-scheduler, it evaluates both the pending pod's terms and the anti-affinity of existing pods. LeaderWorkerSet
+and JobSet implement exclusive placement with such terms. Pinned pods count as running on their node.
 """
 
 import functools
@@ -24,30 +24,33 @@ Preference = tuple[int, tuple[Requirement, ...]]
 There = Mapping[str, tuple[str, ...]]
 
 SPREAD_WEIGHT = 100
-"""Of each pod that a soft spread counts: the highest weight that a term can have."""
+"""The penalty for each pod that a soft topology spread counts. It equals the highest weight of an affinity term."""
 
 DRAWN = "its podAffinity"
-"""Begins the reason of a requirement to run beside other pods."""
+"""The prefix of the explanation for a requirement that comes from pod affinity."""
 
 EXCLUSIVE = {key: rule for each in operators.registry().all for key, rule in each.exclusive_labels.items()}
-"""The value of such a label is a hash, and users have written only the annotation."""
+"""Maps the labels that operators add for exclusive placement to ``(annotation, kind, unit)``, for messages.
+
+Such a label's value is a hash, and users have written only the annotation.
+"""
 
 
 class InterPodAffinity(framework.NodeRule):
-    """Keeps a pod with, or away from, the pods of other gangs."""
+    """Applies pod affinity and anti-affinity between a pod and the pods of other gangs."""
 
     wake_ups = subscriptions.POD_TERMS
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether the place of a pod depends on where other pods are, or will be."""
+        """Return whether the pod has inter-pod terms or soft spreads to evaluate, or another pod's terms select it."""
         labels = known.namespace_labels(pod)
         own = pod.affinity or own_preferences(pod, known) or _own_spreads(pod, known)
         return bool(own or known.repelling.about(pod, labels) or _preferences_of_others(pod, known))
 
     def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
-        """Return the nodes of a pod with the preferred affinity between it and the placed pods of other gangs.
+        """Add node preferences for the preferred affinity between the pod and the placed pods of other gangs.
 
-        As in kube-scheduler, all of that weighs as much as all of the pod's preferred node affinity.
+        As in kube-scheduler, they together weigh as much as all of the pod's preferred node affinity.
         """
         gang, terms = known.gang_of(pod), _preferences_of_others(pod, known)
         own, spreads = own_preferences(pod, known), _own_spreads(pod, known)
@@ -62,48 +65,55 @@ class InterPodAffinity(framework.NodeRule):
         whole = sum(weight for weight, _ in nodes.preferred) or 1
         preferred = [(weight * span, term) for weight, term in nodes.preferred]
         preferred += [(weight * whole, term) for weight, term in weighted]
-        unit = math.gcd(*(weight for weight, _ in preferred))  # a further pod that changes no order is then no news
+        # Normalise the weights, so that a new pod which does not change the ranking does not change the request.
+        unit = math.gcd(*(weight for weight, _ in preferred))
         return replace(nodes, preferred=tuple(sorted((weight // unit, term) for weight, term in preferred)))
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterable[node_admission.Requirement]:
-        """Return the required terms of both sides, and follow the pods that any term selects."""
+        """Return the node requirements from required (anti-)affinity, and watch the pods that the pod's terms select."""
         context.known.follow_terms(pod)
         return requirements(pod, context.known)
 
 
 def requirements(pod: pods.Pod, known: world.World) -> tuple[Requirement, ...]:
-    """Return what the affinity between a pod and the pods of other gangs leaves of the nodes, sorted."""
+    """Return the sorted node requirements from the pod's required terms and from other gangs' anti-affinity to it."""
     gang, terms = known.gang_of(pod), known.repelling.about(pod, known.namespace_labels(pod))
     others = known.once(("repelled", terms, gang), lambda: tuple(_of_others(terms, gang, known))) if terms else ()
     own = set(_own(pod, known))
-    # A rule that both sides have excludes the same nodes twice, and one reason is enough.
+    # A term that both sides have excludes the same nodes twice. Report only one reason.
     alike = {(each.key, each.operator, each.values): each for each in sorted(own)}
     pairs = ((each, alike.get((each.key, each.operator, each.values), each)) for each in others)
     return tuple(sorted({*own, *(replace(each, passing=like.passing, source=like.source) for each, like in pairs)}))
 
 
 def own_preferences(pod: pods.Pod, known: world.World) -> tuple[tuple[int, Term], ...]:
-    """Return the preferred terms of a pod that the machine does not follow: it spreads pods only over levels."""
+    """Return the pod's weighted preferred terms, except those that the decision machine handles by spreading over a level."""
     return (*pod.wishes, *(each for each in pod.prefers_apart if not known.live.is_level(each[1].topology)))
 
 
 def _own_spreads(pod: pods.Pod, known: world.World) -> tuple[Term, ...]:
-    """Return the soft spreads that the machine does not follow: over other labels, or those that count only others."""
+    """Return the pod's soft topology spreads that the decision machine does not handle.
+
+    Their key is not a topology level, or their selector does not match the pod itself.
+    """
     spreads = pod.soft_spreads
     return tuple(term for term in spreads if not (known.live.is_level(term.topology) and selected(term, pod, known)))
 
 
 def _preferences_of_others(pod: pods.Pod, known: world.World) -> frozenset[Term]:
-    """Return the preferred terms that select a pod; one that it shares with its like is followed as its own."""
+    """Return other pods' preferred terms that select this pod, except anti-affinity terms that it also has itself."""
     return known.wishing.about(pod, known.namespace_labels(pod)) - {term for _, term in pod.prefers_apart}
 
 
 def _scores(
     own: Iterable[tuple[int, Term]], spreads: Iterable[Term], of_others: Iterable[Term], gang: Gang, known: world.World
 ) -> Mapping[str, Counter[str]]:
-    """Sum weights by node label and value: once for each pod that an own term selects, and that has a term of others."""
+    """Sum the weights of preferred terms by topology key and value. Anti-affinity counts negatively.
+
+    The pod's own terms count once per placed pod that they select, and `of_others` once per placed pod that has them.
+    """
     pairs = [(weight, term, other) for weight, term in own for other in _selected_pods((term,), gang, known)]
-    for term in spreads:  # unlike an affinity, a spread does not count terminating pods
+    for term in spreads:  # Unlike affinity, a spread does not count terminating pods.
         pairs += ((SPREAD_WEIGHT, term, other) for other in _selected_pods((term,), gang, known) if not other.deleting)
     for term in of_others:
         for other in _placed(known.indexed.of(known.wishing[term]), gang, known):
@@ -116,10 +126,11 @@ def _scores(
 
 
 def _preferences(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) -> tuple[list[Preference], int]:
-    """Return a preference for the values of a label with one score, and how far the best node can be from the worst."""
+    """Convert scores per label value into weighted node preferences. Also return the largest possible score difference."""
     weighted: list[Preference] = []
     span = 0
-    for topology in sorted({term.topology for term in spreads}):  # a node without the label is worse than the fullest
+    # A node without the label ranks below the fullest domain.
+    for topology in sorted({term.topology for term in spreads}):
         worst = min((0, *scores.get(topology, Counter()).values()))
         weighted.append((SPREAD_WEIGHT - worst, (Requirement(topology, "Exists"),)))
         span += SPREAD_WEIGHT
@@ -137,7 +148,7 @@ def _preferences(scores: Mapping[str, Counter[str]], spreads: Iterable[Term]) ->
 
 
 def beside(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod may run beside another one: kube-scheduler wants all of its terms to select the same pod."""
+    """Return whether `other` satisfies the pod's required affinity. As in kube-scheduler, it must match every term."""
     terms = _required_affinity(pod)
     return bool(terms) and all(selected(term, other, known) for term in terms)
 
@@ -151,7 +162,7 @@ def are_apart(pod: pods.Pod, other: pods.Pod, known: world.World) -> bool:
 def keeping_off(
     others: Iterable[pods.Pod], places: Sequence[tuple[pods.Pod, str]], known: world.World
 ) -> Iterator[pods.Pod]:
-    """Yield those of some bound pods that keep others from their nodes, by the anti-affinity of either."""
+    """Yield the bound pods in `others` that conflict with a ``(pod, node)`` of `places`, by either pod's anti-affinity."""
 
     @functools.cache
     def meant(term: Term) -> set[str | None]:
@@ -168,24 +179,24 @@ def keeping_off(
 
 
 def has_targets(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether pods of other gangs run beside which a pod may run."""
+    """Return whether any placed pod of another gang satisfies the pod's required affinity."""
     return bool(targets(pod, known))
 
 
 def targets(pod: pods.Pod, known: world.World) -> list[pods.Pod]:
-    """Return the placed pods of other gangs beside which a pod may run."""
+    """Return the placed pods of other gangs that satisfy the pod's required affinity."""
     return _selected_pods(_required_affinity(pod), known.gang_of(pod), known) if pod.has_required_affinity else []
 
 
 def follows_waiting(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod has to run beside one that has no node yet, which may be itself."""
+    """Return whether the pod's required affinity matches an unbound pod, possibly the pod itself."""
     terms = _required_affinity(pod)
     others = known.indexed.selected(terms[0].pods) if terms else ()
     return any(not (other.node or other.gone) and beside(pod, other, known) for other in others)
 
 
 def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
-    """Return a pod with only the nodes that its affinity leaves it; evictions open no others."""
+    """Return the pod restricted to the nodes that satisfy its required pod affinity, which no eviction can extend."""
     if not pod.has_required_affinity:
         return pod
     known.follow_terms(pod)
@@ -193,7 +204,7 @@ def with_near_nodes(pod: pods.Pod, known: world.World) -> pods.Pod:
 
 
 def without_affinity(gang: gangs.Gang) -> gangs.Gang:
-    """Return a gang as it would be if none of the pods ran beside which its own have to run."""
+    """Return the gang without the node requirements that were derived from required pod affinity."""
 
     def free(nodes: node_admission.Admission) -> node_admission.Admission:
         return replace(nodes, selector=tuple(each for each in nodes.selector if each.source is not Source.POD_AFFINITY))
@@ -206,7 +217,7 @@ def _required_affinity(pod: pods.Pod) -> tuple[Term, ...]:
 
 
 def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
-    """Yield what the pod's own terms ask."""
+    """Yield the node requirements from the pod's own required affinity and anti-affinity."""
     for term in (term for term in pod.affinity if term.apart):
         if there := _taken(term, known.gang_of(pod), known):
             rule, unit = _exclusive(term, pod)
@@ -218,15 +229,16 @@ def _own(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
 
 
 def _taken(term: Term, gang: Gang, known: world.World) -> There:
-    """Return where the pods of other gangs are that a term selects."""
+    """Return the topology values at which other gangs have pods that match the term, each with those gangs."""
     others = functools.partial(_selected_pods, (term,), gang, known)
     return known.once(("taken", term, gang), lambda: _values(term.topology, others(), known))
 
 
 def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
-    """Yield where the pods are beside which a pod has to run; nothing where it, or another one of its gang, is the first.
+    """Yield requirements that confine a pod to the domains of the pods that its required affinity matches.
 
-    A pod that does not exist yet may be the first too: its controller gives it labels that its template does not have.
+    Nothing is yielded if no such pod runs yet and the pod or a member of its gang will be the first. A template may
+    always be the first, because its controller adds labels to the real pods.
     """
     gang, terms = known.gang_of(pod), _required_affinity(pod)
 
@@ -249,7 +261,10 @@ def _near(pod: pods.Pod, known: world.World) -> Iterator[Requirement]:
 
 
 def _exclusive(term: pod_spreading.AffinityTerm, pod: pods.Pod | None) -> tuple[str, str]:
-    """Name the exclusive placement that a term of a pod stands for, and what gets a domain; "" for other terms."""
+    """If an operator generated the term for exclusive placement, return a description and the unit that gets a domain.
+
+    Return two empty strings for any other term.
+    """
     keys = {each.key for each in term.pods.labels}
     for key, (annotation, kind, unit) in EXCLUSIVE.items():
         if keys == {key} and pod is not None and annotation in pod.annotations:
@@ -262,7 +277,7 @@ def _labels(term: pod_spreading.AffinityTerm) -> str:
 
 
 def _namespaces(term: pod_spreading.AffinityTerm) -> str:
-    """Say where a term looks for pods: those with its labels may well run elsewhere."""
+    """Describe the namespaces that a term searches, because pods with matching labels may run in others."""
     among, named = term.pods.among, [f"namespace {name}" for name in term.pods.namespaces]
     if among is None:
         return " or ".join(named)
@@ -270,7 +285,7 @@ def _namespaces(term: pod_spreading.AffinityTerm) -> str:
 
 
 def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterator[Requirement]:
-    """Yield what some terms of anti-affinity of pods that are there already ask."""
+    """Yield requirements that exclude the domains of other gangs' placed pods which have these anti-affinity terms."""
     apart: dict[tuple[str, str], set[mirror.Key]] = {}
     for term in terms:
         keys = known.repelling[term]
@@ -285,7 +300,7 @@ def _of_others(terms: Iterable[Term], gang: Gang, known: world.World) -> Iterato
 
 
 def _selected_pods(terms: tuple[Term, ...], gang: Gang, known: world.World) -> list[pods.Pod]:
-    """Return the placed pods of other gangs that all of some terms select."""
+    """Return the placed pods of other gangs that match all of `terms`."""
 
     def find() -> list[pods.Pod]:
         placed = _placed(known.indexed.selected(terms[0].pods), gang, known)
@@ -295,10 +310,10 @@ def _selected_pods(terms: tuple[Term, ...], gang: Gang, known: world.World) -> l
 
 
 def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Iterator[pods.Pod]:
-    """Yield those of some pods that have a node and are of another gang than `gang`, or were of that one and terminate.
+    """Yield the pods that have a node and either belong to another gang than `gang` or are terminating.
 
-    Pods that are evicted for `gang` are left out: its plan is written when they are gone. So are the pods of a deleted
-    Node, which kube-scheduler forgets with it.
+    Pods being evicted for `gang` are skipped, because its plan is written only once they are gone. Pods on a deleted
+    Node are skipped too, as in kube-scheduler.
     """
     for other in others:
         if other.finished or not known.node_of(other) or known.live.is_absent(known.node_of(other)):
@@ -310,12 +325,12 @@ def _placed(others: Iterable[pods.Pod], gang: Gang, known: world.World) -> Itera
 
 
 def selected(term: pod_spreading.AffinityTerm, pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a term is about a pod."""
+    """Return whether the term's label selector and namespaces match the pod."""
     return term.pods.selects(pod.namespace, pod.labels, known.namespace_labels(pod))
 
 
 def label_value(topology: str, name: str, known: world.World) -> str | None:
-    """Return the value of a label of a node; for the label of a single node that is its name."""
+    """Return the node's value of a topology key, or None if it has none. For the hostname key, return the node's name."""
     if topology == levels.HOSTNAME:
         return name
     node = known.live.node(name)
@@ -323,9 +338,9 @@ def label_value(topology: str, name: str, known: world.World) -> str | None:
 
 
 def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> There:
-    """Return the values of a node label where some pods are, sorted, with the gangs that would have to be evicted.
+    """Map the topology values of the pods' nodes, in sorted order, to the gangs whose eviction would clear each.
 
-    A value has no gangs where a pod is that is of none.
+    The tuple is empty if a pod there belongs to no gang.
     """
     there: dict[str, set[str]] = {}
     for pod in beside:
@@ -335,6 +350,6 @@ def _values(topology: str, beside: Iterable[pods.Pod], known: world.World) -> Th
 
 
 def _apart(topology: str, there: There, why: str, source: Source) -> Requirement:
-    """Return the requirement to keep off what others have, and who they are as far as they can be evicted."""
+    """Build a `NotIn` requirement for the values in `there`, recording which gangs' eviction would free each value."""
     requirement = framework.on_label(topology, "NotIn", there, why, source)
     return replace(requirement, kept_by=tuple(there.values())) if any(there.values()) else requirement

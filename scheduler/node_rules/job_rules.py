@@ -1,7 +1,8 @@
-"""Rules that each Job has for itself by ``matchLabelKeys``, where all Jobs are one role, as rules of that role.
+"""Enforces per-Job affinity and spread terms (``matchLabelKeys``) when several Jobs form a single role.
 
-`roles` makes a role of each Job where it can. Where it can't, the Jobs become segments, and caps keep them apart. What neither
-can say is refused: kube-scheduler would bind some pods of such a plan, and not the others.
+`roles` gives each Job its own role where possible. Otherwise each Job becomes a segment, and limits on pods per domain
+keep the Jobs apart. A term that neither can express is rejected, because kube-scheduler would bind only some pods of
+the plan.
 """
 
 import itertools
@@ -22,16 +23,18 @@ LIMITS = (
 
 
 class _Unplanned(Exception):
-    """A rule that the whole role can't have; the message names it."""
+    """A per-Job term cannot be expressed as a constraint on the whole role. The message names the term."""
 
 
 class JobRules(framework.NodeRule):
-    """Turns the terms of each Job into segments and caps."""
+    """Converts per-Job affinity terms into segments and limits on pods per domain."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang whose roles keep the rules of each Job; with a problem if they can't, and it has not started.
+        """Add role constraints that enforce each Job's terms.
 
-        Templates have no such rules to tell: the labels that part the Jobs are only on their pods.
+        If that fails and the gang has not started, set `problem`.
+
+        Templates are skipped, because only real pods have the labels that distinguish the Jobs.
         """
         gang = seen.gang
         if gang is None or not seen.of_jobs or seen.missing or context.templates:
@@ -57,12 +60,12 @@ class JobRules(framework.NodeRule):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Jobs:
-    """The pods of one role, Job by Job. They have one template, so the first two Jobs speak for all.
+    """One role's pods, grouped by Job. The Jobs share a template, so comparing the first two finds the per-Job terms.
 
     Attributes
     ----------
     others : sequence of sequence of Pod
-        A pod of each Job of every other role.
+        For each other role, one pod of each of its Jobs.
     """
 
     gang: gangs.Gang
@@ -72,7 +75,7 @@ class _Jobs:
     compiled: fleet.Compiled
 
     def ruled(self, role: gangs.Role) -> gangs.Role:
-        """Return the role with the segments and caps that keep the rules in which its Jobs differ."""
+        """Return the role with segments and pod limits that enforce its per-Job terms, or raise `_Unplanned`."""
         (first, *_), (second, *_), *_ = self.jobs
         for term in sorted((term for term in first.affinity if term not in second.affinity), key=lambda t: t.apart):
             role = self._apart(role, term) if term.apart else self._together(role, term)
@@ -81,7 +84,7 @@ class _Jobs:
         return role
 
     def _together(self, role: gangs.Role, term: pod_spreading.AffinityTerm) -> gangs.Role:
-        """Return the role with a segment for each Job whose affinity is to its own pods."""
+        """Enforce a Job's affinity to its own pods by making each Job a segment, unless that is already implied."""
         meant = [self._selects(term, job[0]) for job in self.jobs]
         beyond = any(meant[1:]) or any(self._selects(term, pod) for pod in itertools.chain(*self.others))
         if not (beyond or (meant[0] and self._most > 1)) or self._share(term.topology, self.gang.constraint.required):
@@ -97,9 +100,10 @@ class _Jobs:
         return replace(role, segment=self._with_segment(role, self._name(term.topology)))
 
     def _apart(self, role: gangs.Role, term: pod_spreading.AffinityTerm) -> gangs.Role:
-        """Return the role with no more than one Job to a domain: a whole one where it keeps together there, else one pod.
+        """Enforce anti-affinity between Jobs by limiting the role's pods per domain.
 
-        Pods that keep off their own Job have that cap already.
+        The limit is a whole Job if segments keep it in one such domain, and otherwise one pod. Pods with anti-affinity
+        to their own Job already have that limit.
         """
         if any(len({self._selects(term, pod) for pod in other}) > 1 for other in self.others):
             raise _Unplanned("a podAntiAffinity to some Jobs of another role")
@@ -112,7 +116,7 @@ class _Jobs:
         return member_affinity.with_caps(role, {self._name(term.topology): size})
 
     def _check_spread(self, role: gangs.Role, term: pod_spreading.AffinityTerm) -> None:
-        """Refuse a spread of each Job, unless no domain can get more pods than its skew."""
+        """Raise `_Unplanned` for a per-Job topology spread, unless no domain can get more than `maxSkew` of a Job's pods."""
         rules = (rule for rule in self.jobs[0][0].shared_rules if rule.level == term.topology and not rule.soft)
         skew = min((rule.skew for rule in rules if rule.skew), default=1)
         caps = [*role.request.caps, *([(role.spread.level, role.spread.max_pods)] if role.spread else [])]
@@ -122,13 +126,13 @@ class _Jobs:
             raise _Unplanned(f"a topology spread of each Job over {term.topology}")
 
     def _with_segment(self, role: gangs.Role, level: str) -> gangs.Segment | None:
-        """Return the segments of a role with its Jobs among them.
+        """Return the role's nested segments with one more layer, which keeps each Job in one domain of `level`.
 
-        Groups of pods that overlap share the coarser of their two domains, up to the rank at which both kinds end.
+        If two segment sizes do not divide each other, the coarser level gets their least common multiple.
         """
         asked = [(level, self._most), *((each.level, each.size) for each in role.segments)]
         if any(self._index(name) < 0 for name, _ in asked):
-            return role.segment  # the gang is refused by the name of that level
+            return role.segment  # The engine rejects the gang for the unknown level.
         layers: dict[str, int] = {}
         size = 1
         for name, count in sorted(asked, key=lambda layer: -self._index(layer[0])):
@@ -141,7 +145,7 @@ class _Jobs:
         return max(map(len, self.jobs))
 
     def _share(self, label: str, level: str) -> bool:
-        """Return whether pods in one domain of a level have one value of a label."""
+        """Return whether all nodes in any one domain of `level` have the same value of `label`."""
         own = self._level(label)
         return bool(level) and own is not None and self._index(level) >= own
 
@@ -152,11 +156,11 @@ class _Jobs:
         return assigned_domains.level_of(label, self.compiled.spellings)
 
     def _level(self, label: str) -> int | None:
-        """Return the depth of the level that a label is, None for none."""
+        """Return the depth of the topology level that a node label defines, or None if it defines none."""
         is_level = assigned_domains.is_level(label, self.compiled.topology, self.compiled.spellings)
         return self._index(self._name(label)) if is_level else None
 
     def _index(self, level: str) -> int:
-        """Return the depth of a level, -1 for one that the fleet does not have."""
+        """Return the depth of a topology level, or -1 if the cluster lacks it."""
         index = self.compiled.topology.tree.level_index(level)
         return -1 if index is None else index

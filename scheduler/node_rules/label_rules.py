@@ -1,4 +1,4 @@
-"""What the pods of one gang ask of each other over node labels that are no level, as rules of the gang."""
+"""Converts affinity and spread terms within a gang into `LabelRule` values if their key is not a topology level."""
 
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,10 +14,10 @@ ByRole = Mapping[str, Sequence[pods.Pod]]
 
 
 class LabelRules(framework.NodeRule):
-    """Keeps the pods of a gang together, apart or even over labels that are no level."""
+    """Enforces affinity, anti-affinity and spread within a gang over node labels that are not topology levels."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang with its rules over labels."""
+        """Add a `LabelRule` for each term between the gang's pods that topology levels cannot express."""
         known, compiled, templates = context.known, context.compiled, context.templates
         gang = seen.gang
         if gang is None or seen.identity.kind == "Pod":
@@ -31,7 +31,8 @@ class LabelRules(framework.NodeRule):
         parts = member_affinity.grouped_parts(gang)
         if not (labels or parts):
             return seen
-        free = partial - {levels.HOSTNAME}  # nodes are many: with their cap the first answer is mostly even
+        # Keep the per-node limit. There are many nodes, and with it the first placement is usually even already.
+        free = partial - {levels.HOSTNAME}
         gang = replace(gang, roles=tuple(_uncapped(role, free) for role in gang.roles))
         rules = {*_apart(by_role, known), *_even(by_role, labels, known, compiled)}
         rules = {*gang.label_rules, *(rule for rule in rules if rule.label in labels)}
@@ -42,7 +43,7 @@ class LabelRules(framework.NodeRule):
 
 
 def is_outdated(seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled) -> bool:
-    """Return whether a spread of a gang counts other pods by now: those of a gang that was planned a moment ago."""
+    """Return whether the pod counts in the gang's label spread rules are stale, as after another gang was planned."""
     before = [rule for rule in seen.gang.label_rules if rule.kind == "even"] if seen.gang else []
     labels = {rule.label for rule in before}
     counted = _even(member_affinity.pods_by_role(seen), labels, known, compiled) if before else ()
@@ -50,20 +51,20 @@ def is_outdated(seen: observed_gangs.ObservedGang, known: world.World, compiled:
 
 
 def _spread_by_some(gang: gangs.Gang, by_role: ByRole) -> set[str]:
-    """Return the labels of spreads that only some roles have: a balance holds for all pods of a gang."""
+    """Return the topology keys of spread constraints that only some roles have. A `Balance` covers the whole gang."""
     shared = {(rule.level, rule.group) for rule in gang.balances}
     terms = (term for members in by_role.values() for term in members[0].spread)
     return {term.topology for term in terms if (term.topology, pod_spreading.group(term.pods)) not in shared}
 
 
 def _uncapped(role: gangs.Role, labels: set[str]) -> gangs.Role:
-    """Return a role without the equal parts that stand for spreads where the pods of others are not counted."""
+    """Remove the role's per-domain pod limits that approximate a spread over `labels` without counting other pods."""
     names = {f"{pod_spreading.BALANCED}{label}" for label in labels}
     return framework.map_caps(role, lambda asked: (cap for cap in asked.caps if cap[0] not in names))
 
 
 def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:
-    """Yield the anti-affinity between roles, and of the pods of one role to their like."""
+    """Yield a label rule for each required anti-affinity within a role or between two roles."""
     for role, (pod, *others) in by_role.items():
         labels = {
             term.topology for term in pod.affinity if term.apart and inter_pod_affinity.selected(term, pod, known)
@@ -76,10 +77,10 @@ def _apart(by_role: ByRole, known: world.World) -> Iterator[gangs.LabelRule]:
 
 
 def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet.Compiled) -> Iterator[gangs.LabelRule]:
-    """Yield the topology spreads, each for all roles that it counts.
+    """Yield a label rule for each hard topology spread over `labels`, covering all roles that its selector matches.
 
-    In a rollout, the spread of the pods that wait may not select those of the last revision. A rule counts whole roles, so
-    these are taken off what is there.
+    In a rollout, the pending pods' constraint may not match the previous revision's pods. A rule counts whole roles, so
+    those pods are subtracted from the existing counts.
     """
     members = list(itertools.chain(*by_role.values()))
     uids, waits = {pod.uid for pod in members}, not all(pod.node or pod.released for pod in members)
@@ -101,5 +102,5 @@ def _even(by_role: ByRole, labels: set[str], known: world.World, compiled: fleet
 
 
 def _newest(members: Sequence[pods.Pod]) -> pods.Pod:
-    """Return the pod whose spread a role has: one that waits."""
+    """Return the first pod without a node, or else the first pod. Its spread constraints represent the role."""
     return next((pod for pod in members if not pod.place), members[0])

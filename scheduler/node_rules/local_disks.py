@@ -1,7 +1,7 @@
-"""Disks that exist already, each on one node: a node takes no more pods than it has free disks for them.
+"""Limits the pods on a node to the number that its free local PersistentVolumes can serve.
 
-The disks of a gang are chosen when its pods are bound, one after the other. A plan has to leave each of them one. The same
-holds for volumes that a driver is still to make of a node's own storage.
+kube-scheduler picks volumes pod by pod at binding time, so a plan must leave enough for every pod. The same applies to
+volumes that a CSI driver will provision from a node's own storage.
 """
 
 from collections import Counter
@@ -16,16 +16,18 @@ from scheduler.workloads import observed_gangs
 
 
 class LocalDisks(framework.NodeRule):
-    """Leaves each pod a disk on its node."""
+    """Ensures that every pod finds free local volumes on its node."""
 
     wake_ups = storage_capacity.StorageCapacity.wake_ups
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod has volumes."""
         return bool(pod.mounts)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        """Yield where each of several claims finds a disk of its own: the smallest that suits, small claims first."""
+        """For a pod with several claims for local volumes, require a node with a separate free volume for each.
+
+        Claims are matched smallest first, each to the smallest suitable volume.
+        """
         known = context.known
         wanted = sorted(dict.fromkeys(_wanted(pod, known)), key=lambda each: each[1][1].mib)
         by_node: dict[str, list[volumes.Volume]] = {}
@@ -47,10 +49,10 @@ class LocalDisks(framework.NodeRule):
         yield node_admission.only(sorted(able), why, causes.Source.VOLUMES)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang of which some roles need such disks, with the rule that it shares with others that need them.
+        """Add per-node pod limits from free local storage, shared with other gangs that need the same StorageClass.
 
-        Pods that are released count until their claims are bound: their disks look free for so long. A claim of several pods
-        takes one disk for all of them. It sets no limit within a gang, nor for pods that follow the first.
+        Ungated pods count until their claims are bound, because their volumes look free until then. A claim shared by
+        several pods takes only one volume, so it sets no limit within a gang or for pods that join its first user.
         """
         known = context.known
         members = [
@@ -69,7 +71,7 @@ class LocalDisks(framework.NodeRule):
             (_rule(pod, storage, max(each), known), roles) for storage, pod, each, roles in _by_class(members, needs)
         ]
         sizes = [storage_capacity.needed(pod, known) for pod in waiting]
-        # By the smallest need, so that no gang waits whose volumes fit.
+        # Use the smallest request, so that a gang whose volumes fit never waits.
         rules += (
             (_storage_rule(storage, min(each), known), roles) for storage, _, each, roles in _by_class(members, sizes)
         )
@@ -78,7 +80,7 @@ class LocalDisks(framework.NodeRule):
 
 
 def _follows(pod: pods.Pod, claim: str, known: world.World) -> bool:
-    """Return whether a pod that waits gets the disk of a claim, ``namespace/name``, from one that has its place."""
+    """Return whether an unplaced pod shares the PersistentVolumeClaim ``namespace/name`` with an already placed pod."""
     return not known.node_of(pod) and any(known.sharing(pod, claim.partition("/")[2]))
 
 
@@ -89,7 +91,10 @@ def _lacks_disks(pod: pods.Pod, known: world.World) -> bool:
 def _by_class(
     members: Sequence[observed_gangs.Member], needs: Sequence[Counter[str]]
 ) -> Iterator[tuple[str, pods.Pod, list[int], tuple[str, ...]]]:
-    """Yield each class that all pods of some roles need: the first such pod, the need of each, and the roles, () for all."""
+    """Yield ``(StorageClass, first pod, amount per pod, roles)`` for each class that every pod of some role needs.
+
+    The roles are () if all roles need it.
+    """
     pairs = list(zip(members, needs, strict=True))
     for storage in sorted({storage for need in needs for storage in need}):
         without = {member.role for member, need in pairs if not need[storage]}
@@ -99,25 +104,28 @@ def _by_class(
 
 
 def _storage_rule(storage: str, mib: int, known: world.World) -> gangs.Balance | None:
-    """Return how many pods of so many MiB the nodes take by the storage that is free; None where that sets no limit."""
+    """Return a rule that limits the pods per node by free CSI capacity, at `mib` per pod, or None if there is no limit."""
     fitting = storage_capacity.pods_per_node(storage, mib, known)
     limits = any(most < storage_capacity.MOST_PODS for most in fitting.values())
     return _balance(f"{storage}, {mib} MiB a pod", fitting) if limits else None
 
 
 def unclaimed(known: world.World) -> Iterator[volumes.Volume]:
-    """Yield the volumes that no claim has; a claim may say so before its volume does."""
+    """Yield the PersistentVolumes that no claim names. A claim can show the binding before its volume does."""
     taken = {claim.volume for claim in known.store["volumeclaims"].values()}
     return (volume for (_, name), volume in known.store["volumes"].items() if name not in taken)
 
 
 def _by_hostname(known: world.World) -> dict[str, str]:
-    """Return the names of nodes by their hostname label: in some clouds the two differ."""
+    """Map hostname labels to node names, which differ in some clouds."""
     return {dict(node.labels).get(levels.HOSTNAME, name): name for (_, name), node in known.store["nodes"].items()}
 
 
 def _rule(pod: pods.Pod, storage: str, each: int, known: world.World) -> gangs.Balance | None:
-    """Return how many pods the nodes take that need `each` disks of a class; None where a disk can be used elsewhere too."""
+    """Return a rule that limits the pods per node by free local volumes of a class, at `each` volumes per pod.
+
+    Return None if a suitable volume is not tied to a single node.
+    """
     claims = [(key, claim) for name, (key, claim) in _wanted(pod, known) if name == storage]
     free: Counter[str] = Counter()
     named = _by_hostname(known)
@@ -131,7 +139,7 @@ def _rule(pod: pods.Pod, storage: str, each: int, known: world.World) -> gangs.B
 
 
 def _balance(storage: str, fitting: Mapping[str, int]) -> gangs.Balance | None:
-    """Return the rule by which each node takes so many pods; None where no node takes any."""
+    """Build a `Balance` that limits each node to its pod count in `fitting`, or return None if all counts are 0."""
     most = max(fitting.values(), default=0)
     if not most:
         return None
@@ -142,7 +150,7 @@ def _balance(storage: str, fitting: Mapping[str, int]) -> gangs.Balance | None:
 
 
 def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str, volumes.VolumeClaim]]]:
-    """Yield the claims of a pod that take a disk which exists when the pod is bound, by their class."""
+    """Yield ``(class, (key, claim))`` for the pod's unbound `WaitForFirstConsumer` claims without a provisioner."""
     for volume in pod.volumes:
         claim = storage_capacity.claim_of(pod, volume, known)
         claim = claim or volumes.VolumeClaim(storage_class=volume.storage_class or None)
@@ -152,7 +160,7 @@ def _wanted(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, tuple[str,
 
 
 def _node(volume: volumes.Volume) -> str:
-    """Return the hostname of the only node on which a disk can be used, "" for any other volume."""
+    """Return the hostname of a volume that is tied to a single node, or "" for any other volume."""
     for requirement in volume.nodes[0] if len(volume.nodes) == 1 else ():
         if requirement.key == levels.HOSTNAME and requirement.operator == "In" and len(requirement.values) == 1:
             return requirement.values[0]

@@ -1,6 +1,6 @@
-"""Members of one gang that keep off each other, or to each other, by their own affinity, as rules of the gang.
+"""Converts pod affinity and anti-affinity between the members of one gang into constraints of the gang.
 
-Other gangs are `inter_pod_affinity`'s matter: their pods are somewhere already. The members of one gang get their nodes together.
+The members get their nodes together. `inter_pod_affinity` handles the pods of other gangs, which already have nodes.
 """
 
 import itertools
@@ -16,10 +16,9 @@ from scheduler.workloads.roles import RUNS
 
 
 class MemberAffinity(framework.NodeRule):
-    """Keeps the pods of a gang together or apart over levels."""
+    """Enforces affinity and anti-affinity between a gang's own pods over topology levels."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang with the anti-affinity, then the affinity between its own pods."""
         known, compiled = context.known, context.compiled
         return gathered(separated(seen, known, compiled), known, compiled, context.templates)
 
@@ -27,10 +26,10 @@ class MemberAffinity(framework.NodeRule):
 def separated(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang whose roles, and pods of one role, share no domain that their anti-affinity forbids them to share.
+    """Add constraints that enforce required anti-affinity between the gang's roles and within each role.
 
-    The pods of a role are alike: the first one speaks for them, unless a subgroup runs across two roles. Of a role
-    with several Jobs the last one does, whose Job may go on in the next role while a pod is replaced.
+    A role's first pod represents it, and pairs of roles that share a subgroup are skipped. In a role with several Jobs
+    the last pod is used instead, because its Job may continue in the next role while a pod is replaced.
     """
     gang = seen.gang
     if gang is None or not any(term.apart for member in seen.members for term in member.pod.affinity):
@@ -51,16 +50,16 @@ def gathered(
     compiled: fleet.Compiled,
     templates: Mapping[str, pods.Pod] | None = None,
 ) -> observed_gangs.ObservedGang:
-    """Return a gang whose roles share the domains in which their affinity wants them beside each other.
+    """Require roles that have pod affinity to each other to share a topology domain.
 
-    kube-scheduler lets the first of such pods go anywhere, and the others only to its domain. Where pods of other gangs run
-    that are meant too, each member may go to any of them. Terms that make groups within a role (of a Job, or of a
-    LeaderWorkerSet) come from the controller, whose own fields say the same.
+    kube-scheduler lets the first such pod go anywhere, and the others only to its domain. If running pods of other
+    gangs match too, each member may join any of them, so no constraint is added. Terms that form subgroups within a
+    role (for a Job or a LeaderWorkerSet) are skipped, because the controller's own fields express the same.
 
     Parameters
     ----------
     templates : dict of role to Pod
-        What the pods will be like, where there are none yet. Their affinity is to each other, unless it says otherwise.
+        The pod templates, if no pods exist yet. An affinity that matches no role is assumed to match its own.
     """
     gang = seen.gang
     if gang is None or gang.size < 2:
@@ -73,9 +72,9 @@ def gathered(
 
 
 def stand_in(template: pods.Pod, others: Collection[pods.Pod] = ()) -> pods.Pod:
-    """Return the template of a gang with the `others` as its pods will be to each other.
+    """Return a pod template without the anti-affinity terms that might stop matching once controllers add labels.
 
-    An anti-affinity is left out that may select fewer of them once controllers have added their labels.
+    `others` are the gang's other templates.
     """
     every = (template, *others)
 
@@ -86,20 +85,26 @@ def stand_in(template: pods.Pod, others: Collection[pods.Pod] = ()) -> pods.Pod:
 
 
 def with_shared_labels(templates: Mapping[str, pods.Pod]) -> dict[str, pods.Pod]:
-    """Return the templates of a gang, each with those labels of the others that a controller gives to all pods."""
+    """Copy the workload-wide labels found on any of a gang's templates to all of them, as the controller will."""
     shared = {key: pod.labels[key] for pod in templates.values() for key in pods.OF_WORKLOAD if key in pod.labels}
     return {role: replace(pod, labels={**shared, **pod.labels}) for role, pod in templates.items()}
 
 
 def grouped_parts(gang: gangs.Gang) -> set[str]:
-    """Return the roles that share a domain as parts of one: a level for one of them would hold for all together."""
+    """Return the names of roles that were split from one role and still share a domain as a group.
+
+    Requiring a level for one of them would constrain the whole group.
+    """
     return {role.name for role in gang.roles if role.constraint.together.startswith(RUNS)}
 
 
 def companions(
     by_role: Mapping[str, Sequence[pods.Pod]], known: world.World, foreseen: bool
 ) -> Iterator[tuple[str, set[str]]]:
-    """Yield node labels, each with roles that have to share one value of it; `foreseen` pods are templates."""
+    """Yield each topology key with the roles whose pod affinity requires them to share its value.
+
+    `foreseen` means that the pods are templates.
+    """
     for role, members in by_role.items():
         pod = members[0]
         terms = [
@@ -118,7 +123,7 @@ def companions(
 
 
 def separable(by_role: Mapping[str, Sequence[pods.Pod]]) -> Iterator[tuple[str, str]]:
-    """Yield the pairs of roles across which no subgroup runs."""
+    """Yield the pairs of roles that have no operator-defined subgroup of pods in common."""
     for first, second in itertools.combinations(by_role, 2):
         if _subgroups(by_role[first]).isdisjoint(_subgroups(by_role[second])):
             yield first, second
@@ -131,7 +136,7 @@ def _subgroups(members: Sequence[pods.Pod]) -> set[str]:
 def pods_by_role(
     seen: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod] | None = None
 ) -> dict[str, list[pods.Pod]]:
-    """Return the pods of each role, or its template where there are any."""
+    """Group the gang's pods by role. If `templates` is given, return each role's template instead."""
     if templates:
         return {role: [pod] for role, pod in templates.items()}
     by_role: dict[str, list[pods.Pod]] = {}
@@ -141,24 +146,24 @@ def pods_by_role(
 
 
 def _capped(role: gangs.Role, members: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> gangs.Role:
-    """Return a role with one pod to a domain where its first pod keeps off all others."""
+    """Limit the role to one pod per domain at each level where its first pod has anti-affinity with all the others."""
     levels = _levels(members[0], members[1:], known, compiled) if len(members) > 1 else set()
     return with_caps(role, dict.fromkeys(levels, 1)) if levels else role
 
 
 def with_caps(role: gangs.Role, most: Mapping[str, int]) -> gangs.Role:
-    """Return a role with at most so many pods to a domain of some levels."""
-    added = most.items()  # of two caps for a level, the lower one comes last
+    """Add the limits on pods per domain in `most`, by level, to a role. An existing lower limit wins."""
+    added = most.items()  # Of two limits for a level, the lower sorts last and wins.
     return framework.map_caps(role, lambda asked: sorted(dict(sorted((*asked.caps, *added), reverse=True)).items()))
 
 
 def _levels(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled) -> set[str]:
-    """Return the levels of which a pod shares no domain with any of some others, by its own terms or by theirs."""
+    """Return the levels at which required anti-affinity, in either direction, separates `pod` from all of `others`."""
     return {compiled.spellings.get(label, "") for label in labels_apart(pod, others, known)} - {""}
 
 
 def labels_apart(pod: pods.Pod, others: Sequence[pods.Pod], known: world.World) -> set[str]:
-    """Return the node labels of which a pod shares no value with any of some others."""
+    """Return the topology keys on which anti-affinity, in either direction, separates `pod` from all of `others`."""
     shared: set[str] | None = None
     for other in others:
         terms = [term for term in pod.affinity if term.apart and inter_pod_affinity.selected(term, other, known)]

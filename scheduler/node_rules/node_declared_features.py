@@ -1,4 +1,4 @@
-"""Nodes whose kubelets can do what a pod asks for, as they declare it: while a cluster is upgraded, some can't yet (KEP-5328)."""
+"""Filters nodes by the features that their kubelets declare (KEP-5328), which can differ during an upgrade."""
 
 from collections.abc import Iterator
 
@@ -9,18 +9,18 @@ from scheduler.objects import pods
 
 
 class NodeDeclaredFeatures(framework.NodeRule):
-    """Keeps a pod to the nodes that declare the features that it needs."""
+    """Restricts a pod to the nodes that declare the features it needs."""
 
     wake_ups = subscriptions.Topic(("nodes",))
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod needs any."""
         return bool(pod.features)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        """Yield which nodes declare them: one that joins is left out until it is known to.
+        """Yield an allowlist of nodes for each feature that the pod needs. A new node is excluded until it declares it.
 
-        An API server takes the fields that need a feature only where kube-scheduler asks for it, also if no node declares any.
+        This applies even if no node declares anything: the API server accepts such pod fields only where kube-scheduler
+        enforces the feature.
         """
         for feature in pod.features:
             able = tuple(

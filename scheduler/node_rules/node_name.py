@@ -1,4 +1,4 @@
-"""Pods that have their node already, and wait there for devices."""
+"""Handles pods that are already tied to a node but still wait for devices."""
 
 from dataclasses import replace
 
@@ -9,20 +9,20 @@ from scheduler.objects import node_selection, pods
 
 
 class NodeName(framework.NodeRule):
-    """Replaces all that a pod asks of nodes by the one node that it has."""
+    """Replaces the node constraints of a pod that is already tied to a node by that node alone."""
 
     def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
-        """Return a request for that node; devices that don't suit the pod stay excluded."""
+        """If the pod is tied to a node, restrict its request to that node. Excluded devices stay excluded."""
         if not is_fixed(pod, context.known):
             return request
         return request.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
 
 
 def is_fixed(pod: pods.Pod, known: world.World) -> bool:
-    """Return whether a pod can start on one node alone, and waits there for devices.
+    """Return whether a pod is already tied to one node and still has an unallocated claim.
 
-    It was created with that node, so that no scheduler looks at it; or ungated for it, and its devices were taken back
-    while no scheduler led.
+    Either it was created with `spec.nodeName` and bypasses scheduling, or it was pinned and ungated and then lost its
+    devices while there was no leader.
     """
     planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in known.planned
     if pod.gone or planned or pod.loose or known.live.node(pod.place) is None:

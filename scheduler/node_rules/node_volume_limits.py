@@ -1,12 +1,12 @@
-"""Volumes of pods that a node can attach only so many of, as a resource.
+"""Models each CSI driver's limit on attached volumes as a node resource.
 
-kube-scheduler counts each volume once on each node, however many pods there use it. Here the first of its users
-there counts a ReadWriteOnce volume. A pod that others come before goes where they are, or where one more can be attached. A
-volume for several nodes counts for a pod that is its only user. What no pod counts is reported as held by the node.
+kube-scheduler counts a volume once per node, however many pods use it. Here a ReadWriteOnce volume is charged to its
+first user on the node. Later users go to that node, or to one that can attach another volume. A multi-node volume is
+charged to a pod only if it is the sole user. Volumes charged to no pod are reported as held by the node.
 
-A new node registers its drivers some time after it is Ready. kube-scheduler asks for them only if the CSIDriver says so. It
-matters too where a driver limits its volumes: until the node has published its limit, it would get any number, and the
-pods above the limit would hold their devices and never start.
+A new node registers its drivers some time after it is Ready. kube-scheduler waits for that only if the CSIDriver
+requests it. Muster also waits if the driver has a volume limit. Otherwise the node would get any number of pods, and
+those over the limit would hold their devices and never start.
 """
 
 import functools
@@ -32,11 +32,10 @@ class NodeVolumeLimits(framework.NodeRule):
     )
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod has volumes."""
         return bool(pod.mounts)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        """Yield which nodes lack a driver of a pod, or can't attach the volumes that the pod does not count itself."""
+        """Exclude nodes that lack one of the pod's CSI drivers, or cannot attach the volumes that it shares."""
         known = context.known
         for driver, (own, shared) in _by_driver([pod], known).items():
             if shared and (full := [node for node, left in _left(pod, driver, shared, known) if left < own]):
@@ -45,13 +44,13 @@ class NodeVolumeLimits(framework.NodeRule):
         yield from with_drivers(pod, known)
 
     def resources(self, pod: pods.Pod, known: world.World) -> Iterable[tuple[str, int]]:
-        """Yield by storage driver how many volumes the node of a pod attaches for it."""
+        """Yield, for each CSI driver with a limit, the number of volume attachments charged to the pod."""
         if pod.mounts:
             own = (driver for claim, driver in _limited(pod, known) if _counts(pod, claim, known))
             yield from Counter(map(requests.volumes, own)).items()
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a waiting gang with no more pods to a node than it has attachments for: their own and the shared ones."""
+        """Limit a pending gang's pods per node, so that their own and their shared volumes fit the attachment limit."""
         members = [member.pod for member in seen.members]
         if seen.gang is None or len(members) < 2 or any(pod.node or pod.released or not pod.mounts for pod in members):
             return seen
@@ -67,7 +66,7 @@ class NodeVolumeLimits(framework.NodeRule):
 
 
 def with_drivers(pod: pods.Pod, known: world.World) -> Iterator[node_admission.Requirement]:
-    """Yield on which nodes the storage drivers of a pod are there."""
+    """Yield requirements that restrict the pod to nodes on which its CSI drivers are registered, where that matters."""
     for driver in sorted({driver for _, driver in drivers(pod, known)}):
         storage = known.store["csidrivers"].get(("", driver))
         why = f"the storage driver {driver} is not on the node"
@@ -81,14 +80,17 @@ def with_drivers(pod: pods.Pod, known: world.World) -> Iterator[node_admission.R
 
 
 def _lacking(driver: str, known: world.World) -> tuple[str, ...]:
-    """Return the nodes that have not registered a driver; sorted. Mostly they are few, or none."""
+    """Return the sorted nodes that have not registered a CSI driver. There are usually few or none."""
     able = {name for (_, name), node in known.store["csinodes"].items() if driver in node.drivers}
     lacking = (name for _, name in known.store["nodes"] if name not in able)
     return tuple(sorted(name for name in lacking if not known.live.is_absent(name)))
 
 
 def attached(node: str, known: world.World) -> node_volumes.Attached:
-    """Return the volumes of a node that count for a limit; one that is only still attached has no pods."""
+    """Return the volumes that count against a node's attachment limits, by driver, each with the pods that use it.
+
+    A volume that is still attached but no longer used has no pods.
+    """
     if node not in known.mounted.attached:
         there: node_volumes.Attached = {}
         for key in known.mounted.pods.get(node, ()):
@@ -99,7 +101,8 @@ def attached(node: str, known: world.World) -> node_volumes.Attached:
             if volume is not None and known.live.limited(attachment.driver):
                 namespace, _, name = volume.meant_for.rpartition("/")
                 claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
-                reused = claim is None or claim.volume not in ("", attachment.volume)  # another claim has its name
+                # The claim was deleted, or recreated under the same name.
+                reused = claim is None or claim.volume not in ("", attachment.volume)
                 key = ("", attachment.volume) if reused else (namespace, name)
                 there.setdefault(attachment.driver, {}).setdefault(key, [])
         if not there:
@@ -109,7 +112,7 @@ def attached(node: str, known: world.World) -> node_volumes.Attached:
 
 
 def _by_driver(several: Sequence[pods.Pod], known: world.World) -> dict[str, tuple[int, set[mirror.Key]]]:
-    """Return by storage driver how many volumes each of some pods counts at least, and those that not all their users count."""
+    """Return, per CSI driver, the fewest volumes charged to any one pod, and the volumes not charged to every user."""
     own, shared = [Counter[str]() for _ in several], dict[str, set[mirror.Key]]()
     for counts, pod in zip(own, several, strict=True):
         for name, driver in _limited(pod, known):
@@ -122,9 +125,10 @@ def _by_driver(several: Sequence[pods.Pod], known: world.World) -> dict[str, tup
 
 
 def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], known: world.World) -> Iterator[tuple[str, int]]:
-    """Yield by name the nodes that lack some of the shared volumes, with how many more they can attach beside these.
+    """Yield each node that would have to attach any of the `shared` volumes, with the attachment slots then left.
 
-    Volumes of gangs that may be preempted for the pod are left out: the machine counts them, and knows whether they are.
+    Volumes of gangs that the pod may preempt are ignored. The decision machine counts those, since it decides on
+    preemption.
     """
     gang = known.gang_of(pod)
 
@@ -140,7 +144,7 @@ def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], known: world.Worl
 
 
 def may_leave(other: pods.Pod, pod: pods.Pod, known: world.World) -> bool:
-    """Return whether another pod is less important than one that waits, and was placed by a plan."""
+    """Return whether `other` could be preempted for `pod`: it has lower priority and was placed by Muster."""
     return other.priority < pod.priority and other.uid in known.holders
 
 
@@ -162,12 +166,12 @@ def _limited(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, str]]:
 
 
 def _counts(pod: pods.Pod, claim: str, known: world.World) -> bool:
-    """Return whether a pod counts a volume, and no other pod does."""
+    """Return whether a volume's attachment is charged to this pod, as its first user on the node or its only user."""
     named = (known.pod(key) for key in known.mounting.get((pod.namespace, claim), ()))
     others = (other for other in named if other is not None and other.uid != pod.uid and not other.gone)
     if _is_for_one_node(pod, claim, known):
         return not any(pod.node in ("", other.node) and _is_before(other, pod, known) for other in others)
-    return bool(pod.uid) and not any(others)  # one without a UID stands for all pods of its template
+    return bool(pod.uid) and not any(others)  # A pod without a UID represents all pods of its template.
 
 
 def _is_for_one_node(pod: pods.Pod, name: str, known: world.World) -> bool:
@@ -176,7 +180,7 @@ def _is_for_one_node(pod: pods.Pod, name: str, known: world.World) -> bool:
 
 
 def _is_before(other: pods.Pod, pod: pods.Pod, known: world.World) -> bool:
-    """Return whether another pod counts a volume that both use: the first that ran, or in one gang the first by name."""
+    """Return whether a shared volume is charged to `other` before `pod`: by name within a gang, else by who ran first."""
     owners = [known.gang_of(each) for each in (other, pod)]
     if owners[0] is not None and owners[0] == owners[1]:
         return (len(other.name), other.name) < (len(pod.name), pod.name)

@@ -1,7 +1,7 @@
-"""Topology spread constraints, with the existing pods that they count.
+"""Translates topology spread constraints, and counts the existing pods that they match.
 
-The machine counts the gangs with the same constraint; other pods are counted here. A gang may need several pods in one
-domain to keep the skew, because others have filled the rest or these take nothing.
+The decision machine counts the gangs that have the same constraint, and this module counts all other pods. To stay
+within `maxSkew`, a gang may need several pods in one domain, if the other domains are fuller or unschedulable.
 """
 
 from collections import Counter
@@ -21,21 +21,21 @@ COUNTED_PODS = subscriptions.Topic(of_pod=subscriptions.placement)
 
 
 class PodTopologySpread(framework.NodeRule):
-    """The topology spread of a pod, and of a gang as far as it goes by node labels."""
+    """Applies topology spread constraints while they still refer to node labels instead of levels."""
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod has a spread that must hold."""
+        """Return whether the pod has a hard (`DoNotSchedule`) topology spread constraint."""
         return bool(pod.spread or pod.spreads_of_others)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        """Yield the nodes that those spreads of a pod exclude which the machine does not follow.
+        """Exclude the domains that would exceed `maxSkew`, for the constraints that the decision machine does not handle.
 
-        These are the spreads of a standalone pod over a label that is no level, and all that count only other pods.
-        kube-scheduler compares only the node to which a pod is pinned.
+        Those are a standalone pod's constraints on a label that is not a level, and all constraints that match only
+        other pods. kube-scheduler would not enforce them, because it considers only the node that a pod is pinned to.
         """
         known, compiled = context.known, context.compiled
         gang = known.gang_of(pod)
-        if not (gang or (pod.spreads_of_others and not pod.uid)):  # a template is of no gang
+        if not (gang or (pod.spreads_of_others and not pod.uid)):  # A template belongs to no gang.
             return
         terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
         rules = [(rule, term, False) for rule, term in pod.spreads_of_others]
@@ -52,16 +52,16 @@ class PodTopologySpread(framework.NodeRule):
                 yield framework.on_label(rule.level, "NotIn", full, why, causes.Source.TOPOLOGY_SPREAD)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang with the caps that its spreads need, and with its soft spreads."""
+        """Adjust the gang's per-domain pod limits to its hard spread constraints, and add its soft constraints."""
         seen = with_even_caps(seen, context.known, context.compiled)
         return with_soft_constraints(seen, context.known, context.compiled)
 
 
 class SpreadCounts(framework.NodeRule):
-    """Adds the pods that the machine does not know to the spreads of a gang, once these name levels."""
+    """Adds the pods that the decision machine does not track to a gang's spread rules, after labels became levels."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang of which pods wait, with the pods of others that its rules count."""
+        """If the gang has pending pods, fill its spread rules with the per-domain counts of untracked matching pods."""
         known, compiled = context.known, context.compiled
         gang = seen.gang
         waiting = next((member.pod for member in seen.members if not (member.pod.node or member.pod.released)), None)
@@ -77,7 +77,7 @@ class SpreadCounts(framework.NodeRule):
 def with_even_caps(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang whose caps leave each domain the pods that it needs to keep the skew."""
+    """Raise each role's per-domain pod limits to the number that one domain may need to stay within `maxSkew`."""
     gang = seen.gang
     if gang is None or gang.size < 2 or not any(member.pod.spread for member in seen.members):
         return seen
@@ -95,7 +95,7 @@ def _raised(role: gangs.Role, parts: dict[str, int]) -> gangs.Role:
 def _parts(
     rules: Sequence[gangs.Balance], own: Sequence[pods.Pod], known: world.World, compiled: fleet.Compiled
 ) -> dict[str, int]:
-    """Return by the label of each cap how many of some alike pods one domain has when all of them are spread."""
+    """Return, for each spread limit, the most pods of `own` in any one domain once the pending ones are spread evenly."""
     parts, tree, rows = {}, compiled.topology.tree, compiled.topology.row
     for term in own[0].spread if own else ():
         name = assigned_domains.level_of(term.topology, compiled.spellings)
@@ -116,9 +116,9 @@ def _parts(
 def with_soft_constraints(
     seen: observed_gangs.ObservedGang, known: world.World, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    """Return a gang with the soft spread and anti-affinity of each role, and with the other pods that they count.
+    """Add each role's soft spread and preferred anti-affinity to the gang, with the counts of other matching pods.
 
-    Its balances have to name labels still, not levels.
+    The gang's `balances` must still refer to labels instead of levels.
     """
     gang, members_of = seen.gang, dict[gangs.Balance, list[observed_gangs.Member]]()
     for member in seen.members:
@@ -128,7 +128,7 @@ def with_soft_constraints(
         return seen
     rules, sizes = set(gang.balances), Counter(member.role for member in seen.members)
     for rule, members in members_of.items():
-        # A rule is for whole roles. One that each Job of a role has for itself would part all of them.
+        # A rule covers whole roles. Skip per-Job rules, which would separate the pods of all the role's Jobs.
         having = Counter(member.role for member in members)
         roles = sorted(role for role, count in having.items() if 2 * count > sizes[role])
         waiting = next((member.pod for member in members if not (member.pod.node or member.pod.released)), None)
@@ -142,9 +142,10 @@ def with_soft_constraints(
 def _other_pods(
     soft: gangs.Balance, pod: pods.Pod, known: world.World, compiled: fleet.Compiled
 ) -> tuple[tuple[str, int], ...]:
-    """Return by domain how many more pods a soft constraint counts than the machine knows of.
+    """Count, per domain, the pods that match a soft constraint but that the decision machine does not track.
 
-    Only a gang that finds any is read again as pods come and go: replicas would else be read for each one of their like.
+    The gang watches matching pods only if there are any. Otherwise every replica would be reconciled whenever another
+    changes.
     """
     tree, rows = compiled.topology.tree, compiled.topology.row
     level = tree.level_index(assigned_domains.level_of(soft.level, compiled.spellings))
@@ -168,7 +169,7 @@ def _other_pods(
 def _without_deleted_nodes(
     rule: gangs.Balance, own: str, known: world.World, compiled: fleet.Compiled
 ) -> gangs.Balance:
-    """Return an anti-affinity that does not count the pods of deleted Nodes, whose devices other gangs still hold."""
+    """Subtract other gangs' pods on deleted Nodes from an anti-affinity rule's counts, although they still hold devices."""
     tree, rows = compiled.topology.tree, compiled.topology.row
     level = tree.level_index(rule.level)
     if level is None or rule.soft or rule.skew:
@@ -190,7 +191,7 @@ def by_value(
     compiled: fleet.Compiled,
     own: Container[str],
 ) -> dict[str, int]:
-    """Count pods by the value of a rule's label on their nodes: those that are only planned too, but not the `own` UIDs."""
+    """Count the pods matching `term` by their node's value of the rule's label, including planned pods but not `own` UIDs."""
     able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
     machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
     if rule.level == levels.HOSTNAME:
@@ -228,7 +229,7 @@ def _by_domain(
     compiled: fleet.Compiled,
     every: bool = False,
 ) -> domain_counts.LevelCounter:
-    """Count the pods in each domain that a rule compares: those that the machine does not know, or all."""
+    """Count matching pods per eligible domain: all if `every`, else only those the decision machine does not track."""
     tree, rows = compiled.topology.tree, compiled.topology.row
     above = tree.ancestor[tree.levels.index(rule.level)]
     able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, known))
@@ -241,26 +242,26 @@ def _by_domain(
 
 
 def _nodes(pod: pods.Pod, rule: gangs.Balance, known: world.World) -> node_admission.Admission:
-    """Return the nodes whose domains a rule compares: those that the pod itself selects, wherever its volumes are."""
+    """Return the node constraints that define a spread rule's eligible domains. The pod's volumes do not affect them."""
     nodes = replace(pod.nodes, preferred=())
-    if rule.counted:  # a node still needs the labels of all spreads
+    if rule.counted:  # A node must still have the topology keys of all spread constraints.
         keys = {term.topology for term in (*pod.spread, *(term for _, term in pod.spreads_of_others))} - {
             levels.HOSTNAME
         }
         nodes = replace(
             nodes, selector=tuple(node_admission.Requirement(key, "Exists") for key in sorted(keys)), terms=()
         )
-    if absent := known.live.absent():  # Kubernetes knows them no more
+    if absent := known.live.absent():  # These Nodes have been deleted.
         present = node_admission.Requirement(node_admission.NAME, "NotIn", absent, field=True)
         nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))
     return nodes if rule.tainted else replace(nodes, closed=known.live.unfit(pod.nodes))
 
 
 def _by_node(term: pod_spreading.AffinityTerm, known: world.World, every: bool) -> Counter[str]:
-    """Count the pods that a rule counts by their nodes: those that the machine does not know, or all.
+    """Count the pods matching `term` per node: all if `every`, else only those the decision machine does not track.
 
-    A spread does not count terminating pods, as in kube-scheduler. The machine does as long as their gangs hold devices.
-    Standalone pods, which are replaced while they end, are therefore taken off again.
+    As in kube-scheduler, a spread ignores terminating pods, but the decision machine counts them while their gangs hold
+    devices. Terminating standalone pods, whose replacements start meanwhile, are therefore subtracted.
     """
     counts: Counter[str] = Counter()
     named = term.topology, pod_spreading.group(term.pods)

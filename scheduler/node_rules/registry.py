@@ -1,4 +1,4 @@
-"""The node rules in their order, and how they are run for pods and templates."""
+"""The ordered list of node rules, and the functions that run their hooks on pods and templates."""
 
 import functools
 from collections.abc import Mapping
@@ -39,7 +39,8 @@ RULES: tuple[framework.NodeRule, ...] = (
     inter_pod_affinity.InterPodAffinity(),
     label_rules.LabelRules(),
     pod_topology_spread.PodTopologySpread(),
-    assigned_domains.AssignedDomains(),  # the caps and balances of a gang name node labels before it, and levels after it
+    # A gang's caps and balances refer to node labels before this rule, and to levels after it.
+    assigned_domains.AssignedDomains(),
     pod_topology_spread.SpreadCounts(),
     member_affinity.MemberAffinity(),
     job_rules.JobRules(),
@@ -47,7 +48,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     node_volume_limits.NodeVolumeLimits(),
     shared_devices.SharedDevices(),
     served_pools.ServedPools(),
-    node_name.NodeName(),  # last: it drops what the others ask of nodes
+    node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )
 
 
@@ -58,18 +59,18 @@ def _with(hook: str, rules: tuple[framework.NodeRule, ...]) -> tuple[framework.N
 
 
 def pre_enqueue(pod: pods.Pod, known: world.World) -> None:
-    """Raise NotYet while a rule holds a pod back."""
+    """Run every rule's `pre_enqueue` hook, which raises `NotYet` if the pod must wait."""
     for rule in _with("pre_enqueue", RULES):
         rule.pre_enqueue(pod, known)
 
 
 def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
-    """Return a pod or template with all that it asks of its node beside devices; raise NotYet while no node can have it."""
+    """Return a pod or template with all rules' node constraints and resources added. Raise `NotYet` if it must wait."""
     known, nodes = context.known, pod.nodes
     for rule in _with("applies_to", RULES) if not (pod.node or names.PLANNED_RANK in pod.annotations) else ():
         if rule.applies_to(pod, known):
             if rule.wake_ups is not None:
-                known.subscribe(pod, rule.wake_ups)  # first: the rule may raise
+                known.subscribe(pod, rule.wake_ups)  # Subscribe first, because the rule may raise.
             nodes = rule.amend(pod, nodes, known)
             if more := tuple(rule.filter(pod, context)):
                 nodes = framework.requiring(nodes, more)
@@ -78,8 +79,11 @@ def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
 
 
 def _need_labels(pod: pods.Pod, required: tuple[node_admission.Requirement, ...], known: world.World) -> None:
-    """Hold a pod for one turn if a rule names a node label that the fleet lacks: it has only those that were asked for."""
-    gang = known.gang_of(pod) if known.pod_of(pod.uid) else None  # whoever asks about a template asks for its labels
+    """Raise `NotYet` and requeue the gang if a requirement uses a node label that is not tracked yet.
+
+    The `Fleet` stores only requested labels, and loads this one in the next iteration of the control loop.
+    """
+    gang = known.gang_of(pod) if known.pod_of(pod.uid) else None  # For a template, the caller requests the labels.
     if gang is not None and known.look_for(node_admission.Admission(required)):
         known.gangs.mark(gang.key)
         known.wake.set()
@@ -87,20 +91,20 @@ def _need_labels(pod: pods.Pod, required: tuple[node_admission.Requirement, ...]
 
 
 def with_resources(pod: pods.Pod, known: world.World) -> pods.Pod:
-    """Return a pod whose resources have what the rules count for it."""
+    """Return the pod with the extra node resources that rules charge to it, such as volume attachments."""
     more = [resource for rule in _with("resources", RULES) for resource in rule.resources(pod, known)]
     return replace(pod, resources=tuple(sorted((*pod.resources, *more)))) if more else pod
 
 
 def admit(pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
-    """Return the request with which a pod is submitted; raise NotYet while it can't be."""
+    """Pass a request through every rule's `admit` hook before submission. Raise `NotYet` if the pod must wait."""
     for rule in _with("admit", RULES):
         request = rule.admit(pod, request, context)
     return request
 
 
 def constrain(seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-    """Return a gang with the constraints between its pods, or with its problem."""
+    """Pass a gang through every rule's `constrain` hook, which adds inter-pod constraints or sets `problem`."""
     for rule in _with("constrain", RULES):
         seen = rule.constrain(seen, context)
     return seen
@@ -109,7 +113,7 @@ def constrain(seen: observed_gangs.ObservedGang, context: framework.Context) -> 
 def constrain_templates(
     seen: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod], context: framework.Context
 ) -> observed_gangs.ObservedGang:
-    """Return the same of a gang that has only a template for each role."""
+    """Run the `constrain` hooks on a gang whose pods do not exist yet, using pods generated from each role's template."""
     assert seen.gang is not None
     templates = member_affinity.with_shared_labels(templates)
     alike = {role: member_affinity.stand_in(pod, templates.values()) for role, pod in templates.items()}
@@ -120,6 +124,7 @@ def constrain_templates(
     )
     coming = constrain(replace(seen, members=members), replace(context, templates=alike))
     gang = coming.gang
-    if gang is not None and gang.roles_apart != seen.gang.roles_apart:  # those of the owner are in no template
+    # Keep the rules from the workload's owner, which no template has.
+    if gang is not None and gang.roles_apart != seen.gang.roles_apart:
         gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))
     return replace(coming, gang=gang, members=seen.members)

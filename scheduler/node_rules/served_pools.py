@@ -1,8 +1,8 @@
-"""Which inference pool a gang serves, and which part of the work it does there.
+"""Determines which inference pool a gang serves, and in which stage, such as prefill or decode.
 
-The InferencePool that selects its pods counts first, then the annotation by which they say where they will belong, then what
-names a model server without an InferencePool: a service of KServe, or the configuration for which llm-d keeps servers asleep.
-KServe makes the InferencePool of an LLMInferenceService after its pods.
+An InferencePool that selects the pods takes precedence. Next is the pods' pool annotation, then a KServe service, and
+then llm-d's configuration for sleeping servers. KServe creates the InferencePool of an LLMInferenceService only after
+its pods.
 """
 
 import re
@@ -22,29 +22,29 @@ KSERVE = "serving.kserve.io/inferenceservice"
 """Label of the pods of an InferenceService."""
 
 LLM_SERVICE, PART_OF = "app.kubernetes.io/name", {"app.kubernetes.io/part-of": "llminferenceservice"}
-"""Label with the name of an LLMInferenceService, on pods that have the other one too."""
+"""The label with an LLMInferenceService's name, and the label that identifies a pod as part of one."""
 
 SLEEPER = "dual-pods.llm-d.ai/inference-server-config"
-"""Annotation of pods that ask for GPUs on which a server with this configuration is woken, or started."""
+"""The annotation on pods that request GPUs on which llm-d wakes or starts a server with this configuration."""
 
 LLM_D_ROLE, SET_ROLE = "llm-d.ai/role", "disaggregatedset.x-k8s.io/role"
-"""Labels that say which part of the work a pod does: of llm-d's router, and of LeaderWorkerSet's DisaggregatedSet."""
+"""The labels with a pod's inference stage, used by llm-d's router and by LeaderWorkerSet's DisaggregatedSet."""
 
 UNIT = tuple(f"disaggregatedset.x-k8s.io/{part}" for part in ("name", "slice", "revision"))
-"""Labels of a DisaggregatedSet's pods: prefill and decode work together within one slice, and one revision of it."""
+"""The labels that identify one revision of one DisaggregatedSet slice, whose prefill and decode pods work together."""
 
 STAGES = ("encode", "prefill", "decode", "encode-prefill", "encode-decode")
-"""Values of llm-d's label that mean a part of the work; with any other one a pod does all of it."""
+"""The values of llm-d's role label that name a stage. A pod with any other value runs all stages."""
 
 
 class ServedPools(framework.NodeRule):
-    """Makes a gang a replica, which the machine places with regard to the others of its pool.
+    """Identifies a gang as a replica of an inference pool, so that it is placed relative to the pool's other replicas.
 
-    It needs no wake-ups: an InferencePool describes gangs as their owners do, also running ones, so `GangIndex` follows it.
+    The rule needs no `wake_ups`, because `GangIndex` watches InferencePools as it does owners, also for running gangs.
     """
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang with the pool that its pods serve."""
+        """Set the gang's `replica` field if its pods serve an inference pool."""
         every = [member.pod for member in seen.members]
         if seen.gang is None or not every:
             return seen
@@ -61,19 +61,19 @@ class ServedPools(framework.NodeRule):
 
 
 def selects(item: JsonObject, pod: pods.Pod) -> bool:
-    """Return whether a pool's selector means a pod of its namespace; an empty selector means none, as the API has it."""
+    """Return whether an InferencePool's selector matches a live pod. As in the API, an empty selector matches none."""
     wanted = selector(item)
     return bool(wanted) and not pod.gone and all(pod.labels.get(key) == value for key, value in wanted.items())
 
 
 def selector(item: JsonObject) -> JsonObject:
-    """Return the labels that a pool asks for."""
+    """Return an InferencePool's `spec.selector.matchLabels`."""
     labels: JsonObject = ((item.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}
     return labels
 
 
 def selecting_pools(members: Sequence[pods.Pod], known: world.World) -> Iterator[JsonObject]:
-    """Yield the InferencePools that select any of some pods of one namespace, by name."""
+    """Yield, in name order, the InferencePools in the pods' namespace that select any of them."""
     here = [
         (name, item) for (place, name), item in known.store["inferencepools"].items() if place == members[0].namespace
     ]
@@ -83,13 +83,13 @@ def selecting_pools(members: Sequence[pods.Pod], known: world.World) -> Iterator
 
 
 def warm_replicas(item: JsonObject) -> int | None:
-    """Return how many replicas of each role a pool keeps; None where its annotation says no number."""
+    """Return the warm replicas per role from a pool's annotation: 0 if it is absent, or None if it is not a number."""
     text = (item["metadata"].get("annotations") or {}).get(names.WARM, "0")
     return int(text) if re.fullmatch("[0-9]{1,6}", text) else None
 
 
 def unread(members: Sequence[pods.Pod], known: world.World) -> Iterator[str]:
-    """Yield a sentence for each pool of some pods whose annotation can't be read."""
+    """Yield a warning for each InferencePool of these pods whose warm-replica annotation is not a number."""
     for item in selecting_pools(members, known) if members else ():
         if warm_replicas(item) is None:
             text = item["metadata"]["annotations"][names.WARM]
@@ -101,10 +101,10 @@ def _called(item: JsonObject) -> str:
 
 
 def _named(members: Iterable[pods.Pod]) -> Iterator[str]:
-    """Yield what pods say themselves that they serve, what counts first before the others."""
+    """Yield the pools or model services named by the pods' own labels and annotations, in order of precedence."""
     for pod in members:
         place, _, name = pod.annotations.get(names.POOL, "").rpartition("/")
-        if name and place in ("", pod.namespace):  # a pool has pods of its own namespace only
+        if name and place in ("", pod.namespace):  # A pool selects only pods in its own namespace.
             yield f"{POOL} {pod.namespace}/{name}"
         if name := pod.labels.get(KSERVE, ""):
             yield f"InferenceService {pod.namespace}/{name}"
@@ -115,7 +115,7 @@ def _named(members: Iterable[pods.Pod]) -> Iterator[str]:
 
 
 def _stage(members: Iterable[pods.Pod]) -> str:
-    """Return the part of the work that pods do, "" for all of it."""
+    """Return the inference stage from the pods' labels, such as "prefill", or "" if they run all stages."""
     for pod in members:
         if (stage := pod.labels.get(LLM_D_ROLE, "")) in STAGES:
             return stage

@@ -1,4 +1,4 @@
-"""Gangs whose pods use the devices of a claim together with other pods; `shared_claims` says which pod gets them."""
+"""Handles gangs that share a claim's devices with other pods. `shared_claims` decides which pod is charged for them."""
 
 import itertools
 from collections.abc import Iterable
@@ -11,16 +11,16 @@ from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
 NAMED = 3
-"""Pods that a message names."""
+"""The maximum number of pods listed in a message."""
 
 
 class SharedDevices(framework.NodeRule):
-    """Keeps a gang on the devices that others use too."""
+    """Restricts moving and preempting a gang whose devices other pods also use."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang that is not moved while it shares devices, and is preemptible only if the other users are.
+        """Make a gang that shares devices immovable, and preemptible only if the other users can be evicted with it.
 
-        Templates are left as they are: which user of a claim gets its devices is decided among pods that exist.
+        Templates are unchanged, because the holder of a shared claim is chosen only among existing pods.
         """
         known = context.known
         if seen.gang is None or context.templates:
@@ -33,7 +33,7 @@ class SharedDevices(framework.NodeRule):
 
 
 def problem(members: Iterable[pods.Pod], known: world.World) -> str:
-    """Say which claim of some pods others use too that can't run beside them, and what to do; "" where there is none."""
+    """Return an error message if pods that share a claim have anti-affinity to each other, otherwise ""."""
     waiting = [pod for pod in members if shared_claims.may_share(pod) and not shared_claims.is_served(pod, known)]
     for claim, users in shared_claims.with_users(waiting, known):
         if any(inter_pod_affinity.are_apart(*pair, known) for pair in itertools.combinations(users, 2)):

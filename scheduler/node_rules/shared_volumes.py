@@ -1,7 +1,7 @@
-"""Claims of several pods whose volume is still to be made, or chosen: the first pod that runs decides where it is.
+"""Handles unbound PersistentVolumeClaims shared by several pods, where the first pod decides the volume's location.
 
-Pods of one gang that name such a claim go into one domain that can share the volume. A pod that comes later goes where the
-others are.
+A gang's pods that use such a claim go to one domain in which they can share the volume. Later pods join the earlier
+ones.
 """
 
 from collections.abc import Iterator
@@ -16,12 +16,13 @@ from scheduler.workloads import observed_gangs
 
 
 class SharedVolumes(framework.NodeRule):
-    """Keeps the pods of a gang together that share a new volume; it wakes with `VolumeBinding`."""
+    """Co-locates a gang's pods that share an unbound volume claim. It relies on the `wake_ups` of `VolumeBinding`."""
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
-        """Return a gang whose pods share a domain where they share a volume that is not there yet.
+        """Require the gang's pods that share an unbound PersistentVolumeClaim to run in one domain.
 
-        It is refused where several of them wait for a volume that is for one pod: kube-scheduler would bind only the first.
+        The gang is rejected if they share a ReadWriteOncePod claim, because kube-scheduler would bind only the first
+        pod.
         """
         known, compiled = context.known, context.compiled
         gang, tree = seen.gang, compiled.topology.tree
@@ -45,7 +46,7 @@ class SharedVolumes(framework.NodeRule):
 
 
 def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
-    """Say that several pods can't have a claim together; "" where they can."""
+    """Return an error message if several pods use the same ReadWriteOncePod claim, otherwise ""."""
     namespace, users = waiting[0].namespace, sorted({pod.name for pod in waiting if not pod.deleting})
     claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
     if claim is None or volumes.FOR_ONE_POD not in claim.modes or len(users) < 2:
@@ -57,7 +58,7 @@ def _for_one_pod(name: str, waiting: list[pods.Pod], known: world.World) -> str:
 
 
 def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:
-    """Return where a volume will be that is not there yet, if another pod has decided that; () if none has."""
+    """Return node terms for where an unbound claim's volume will be, given an already placed user, or () without one."""
     nodes = (known.live.node(known.node_of(other)) for other in known.sharing(pod, claim))
     node = next((node for node in nodes if node is not None), None)
     labels = {} if node is None else dict(node.labels)
@@ -67,7 +68,7 @@ def beside(pod: pods.Pod, claim: str, known: world.World) -> volumes.Terms:
 
 
 def _level(keys: list[str], compiled: fleet.Compiled) -> str:
-    """Return the finest level of the fleet whose domains can share a volume with some labels; "" for none."""
+    """Return the finest topology level that corresponds to any of a volume's topology `keys`, or "" if none does."""
     tree, spellings = compiled.topology.tree, compiled.spellings
     named = (spellings.get(key) or spellings.get(key.rpartition("/")[2], "") for key in keys)
     levels = {tree.level_index(level): level for level in named if level}
@@ -75,7 +76,7 @@ def _level(keys: list[str], compiled: fleet.Compiled) -> str:
 
 
 def _keys(namespace: str, name: str, known: world.World) -> list[str]:
-    """Return the node labels by which a volume will be tied to nodes: none for one that is bound, or can be used anywhere."""
+    """Predict the topology keys of an unbound claim's volume. Return [] if it is bound or will be usable anywhere."""
     claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((namespace, name))
     if claim is None or claim.volume:
         return []

@@ -1,7 +1,7 @@
-"""Nodes with capacity for volumes that are still to be made, where their storage driver says how much it has.
+"""Filters nodes by CSIStorageCapacity for volumes that have yet to be provisioned.
 
-kube-scheduler compares each volume by itself. Here the volumes of one pod are summed too: the first that is made ties the pod
-to its node. Where storage is that of single nodes, so are the volumes of pods that start together.
+kube-scheduler checks each volume separately. Muster also sums a pod's volumes, because provisioning the first ties the
+pod to its node. For node-local storage, it sums the volumes of pods that start together too.
 """
 
 import functools
@@ -14,20 +14,19 @@ from scheduler.node_rules import framework
 from scheduler.objects import pod_resources, pods, volumes
 
 MOST_PODS = 256
-"""More pods than a node takes: storage for so many sets no limit."""
+"""More pods than any node runs. Storage for this many pods counts as unlimited."""
 
 
 class StorageCapacity(framework.NodeRule):
-    """Keeps a pod to the nodes on which its new volumes can be provisioned."""
+    """Restricts a pod to the nodes that have enough storage capacity to provision its new volumes."""
 
     wake_ups: subscriptions.Topic = subscriptions.Topic((*volumes.KINDS, "csidrivers", "csistoragecapacities", "nodes"))
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod has volumes."""
         return bool(pod.mounts)
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_admission.Requirement]:
-        """Yield on which nodes the volumes of a pod can be made."""
+        """Yield, per StorageClass, a requirement for the nodes with enough capacity for the pod's new volumes."""
         known = context.known
         sizes: dict[str, list[int]] = {}
         for name, claim in _to_make(pod, known):
@@ -42,7 +41,7 @@ class StorageCapacity(framework.NodeRule):
 
 
 def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> volumes.VolumeClaim | None:
-    """Return the claim of a volume; for a pod that does not exist yet, also one that will be made with it."""
+    """Return a volume's PersistentVolumeClaim or, for a pod that does not exist yet, the one to be created with it."""
     if volume.coming is not None and pod.uid not in known.by_uid:
         return volume.coming
     claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
@@ -50,7 +49,7 @@ def claim_of(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Wo
 
 
 def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
-    """Return the MiB of each class that are still to be made for a pod alone."""
+    """Return the MiB still to be provisioned for the pod's unshared claims, by capacity-tracked StorageClass."""
     total: Counter[str] = Counter()
     for name, claim in _to_make(pod, known, alone=True):
         total[name] += claim.mib
@@ -58,7 +57,7 @@ def needed(pod: pods.Pod, known: world.World) -> Counter[str]:
 
 
 def pods_per_node(storage_class: str, mib: int, known: world.World) -> Mapping[str, int]:
-    """Return for how many pods of so many MiB each node has storage; nothing unless all of it is that of single nodes."""
+    """Return how many pods of `mib` each node has free storage for, or {} unless all of the class is node-local."""
     free: Counter[tuple[str, str]] = Counter()
     for capacity in known.store["csistoragecapacities"].values():
         if capacity.storage_class == storage_class and capacity.nodes is not None and capacity.mib:
@@ -72,7 +71,7 @@ def pods_per_node(storage_class: str, mib: int, known: world.World) -> Mapping[s
 
 
 def _to_make(pod: pods.Pod, known: world.World, alone: bool = False) -> Iterator[tuple[str, volumes.VolumeClaim]]:
-    """Yield the claims of a pod whose volumes take counted storage, by their class; `alone` leaves out shared ones."""
+    """Yield ``(class, claim)`` for the pod's unprovisioned claims with capacity tracking. `alone` skips shared claims."""
     for mounted, claim in {volume.claim: claim_of(pod, volume, known) for volume in pod.volumes}.items():
         if claim is None or claim.volume:
             continue
@@ -84,14 +83,14 @@ def _to_make(pod: pods.Pod, known: world.World, alone: bool = False) -> Iterator
 
 
 def _is_counted(driver: str, known: world.World) -> bool:
-    """Return whether a driver says how much storage is free, and wants pods where there is enough."""
+    """Return whether the CSIDriver enables storage capacity tracking."""
     storage: volumes.StorageDriver | None = known.store["csidrivers"].get(("", driver))
     return storage is not None and storage.counted
 
 
 def _nodes_with_storage(storage_class: str, largest: int, total: int, known: world.World) -> tuple[str, ...]:
-    """Return the nodes that have a pool for the largest of some volumes, and enough MiB in all pools together."""
-    # Storage of single nodes has one capacity for each, told apart by one label: 5,000 of them are looked up, not tried.
+    """Return the nodes with a storage pool that fits `largest` MiB, and with `total` MiB free across their pools."""
+    # Node-local storage has one object per node, selected by one label. Index them to avoid scanning 5,000 per node.
     by_label: dict[tuple[str, str], list[volumes.StorageCapacity]] = {}
     others, able = [], []
     for capacity in known.store["csistoragecapacities"].values():
@@ -106,7 +105,8 @@ def _nodes_with_storage(storage_class: str, largest: int, total: int, known: wor
         own = dict(node.labels) if others else {}
         pools = [pool for label in node.labels for pool in by_label.get(label, ())]
         pools += (pool for pool in others if all(each.holds(own.get(each.key)) for each in pool.nodes))
-        free = sum(max(pool.free_mib, pool.mib) if pool.free_mib else total for pool in pools)  # 0 is unknown
+        # A `free_mib` of 0 means unknown.
+        free = sum(max(pool.free_mib, pool.mib) if pool.free_mib else total for pool in pools)
         if free >= total and any(pool.mib >= largest for pool in pools):
             able.append(name)
     return tuple(sorted(able))

@@ -1,8 +1,8 @@
-"""The nodes on which all volumes of a pod can be used.
+"""Restricts a pod to the nodes on which all its volumes can be used.
 
-A bound claim is where its volume is. One that binds when its first pod is placed can be made wherever its StorageClass
-allows, or is where a volume of the class is free; of several pods that name it, the first decides. Any other claim has to be
-bound before a plan is made: kube-scheduler refuses its pods on every node.
+A bound claim follows its volume's node affinity. A `WaitForFirstConsumer` claim can go wherever its StorageClass can
+provision or has a free volume, and the first of its pods decides. Any other claim must be bound before planning,
+because kube-scheduler rejects its pods on every node.
 """
 
 import itertools
@@ -18,40 +18,39 @@ from scheduler.objects import pod_resources, pods, volumes
 from scheduler.workloads import outlines
 
 NAMED = 3
-"""Places of volumes that a message lists."""
+"""The maximum number of volume locations listed in a message."""
 
 
 def _holder(pod: pods.Pod) -> object:
-    """Return the placement of a pod that may hold a volume, or devices that a gang needs together with one."""
+    """Return a pod's placement as the value to watch for changes, or None if it has neither volumes nor devices."""
     return subscriptions.placement(pod) if pod.mounts or pod.has_devices else None
 
 
 class VolumeBinding(framework.NodeRule):
-    """Keeps a pod to the nodes of its volumes."""
+    """Restricts a pod to the nodes that can access its volumes."""
 
     wake_ups: subscriptions.Topic = subscriptions.Topic(
         (*volumes.KINDS, "nodes", subscriptions.UNSCHEDULABLE_NODES, subscriptions.RESERVED_VOLUMES), _holder
     )
 
     def applies_to(self, pod: pods.Pod, known: world.World) -> bool:
-        """Return whether a pod has volumes."""
         return bool(pod.mounts)
 
     def amend(self, pod: pods.Pod, nodes: node_admission.Admission, known: world.World) -> node_admission.Admission:
-        """Return those of some nodes on which the volumes of a pod can be used.
+        """Restrict `nodes` to those on which all of the pod's volumes can be used.
 
         Raises
         ------
         NotYet
-            A claim of the pod is not there or not bound, or can't get a volume beside the pod's others, or another pod has
-            its volume for itself.
+            A claim is missing, must be bound first, cannot get a volume near the pod's other volumes, or is in
+            exclusive use by another pod.
         """
         places = {volume.claim: _nodes(pod, volume, known) for volume in pod.volumes}
         _check_together(pod.namespace, places, known)
         return volumes.joined(nodes, [_named(pod, terms) for terms in places.values()])
 
     def admit(self, pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
-        """Return the request of a pod; one that was created with its node has to have its volumes first."""
+        """Return the request unchanged, but raise `NotYet` if a pod created with `spec.nodeName` lacks its volumes."""
         if pod.node and pod.volumes and node_name.is_fixed(pod, context.known):
             context.known.subscribe(pod, self.wake_ups)
             check_without_scheduler(pod, context.known)
@@ -59,12 +58,12 @@ class VolumeBinding(framework.NodeRule):
 
 
 def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
-    """Keep devices from a pod that was made with its node, until it can get its volumes.
+    """Hold back a pod created with `spec.nodeName`, so that it gets no devices before it can get its volumes.
 
     Raises
     ------
     NotYet
-        A claim that a container uses is not there, or is neither bound nor promised to a node.
+        A claim that a container uses is missing, or is unbound and has no selected node.
     """
     for volume in (volume for volume in pod.volumes if volume.used):
         claim: volumes.VolumeClaim | None = known.store["volumeclaims"].get((pod.namespace, volume.claim))
@@ -88,7 +87,7 @@ def check_without_scheduler(pod: pods.Pod, known: world.World) -> None:
 
 
 def bound(pod: pods.Pod, known: world.World) -> volumes.Terms:
-    """Return where the volumes that a pod has already can be used; () for everywhere."""
+    """Return the combined node affinity terms of the pod's bound volumes, or () if they allow every node."""
     claims = (known.store["volumeclaims"].get((pod.namespace, volume.claim)) for volume in pod.volumes)
     own = (known.store["volumes"].get(("", claim.volume)) for claim in claims if claim is not None and claim.volume)
     places = [terms for volume in own if volume is not None and (terms := volume.among(known.zone_labels))]
@@ -97,7 +96,7 @@ def bound(pod: pods.Pod, known: world.World) -> volumes.Terms:
 
 
 def _check_together(namespace: str, places: Mapping[str, volumes.Terms], known: world.World) -> None:
-    """Refuse a pod while one of its claims can get a volume only where a volume that it has can't be used."""
+    """Raise `NotYet` if an unbound claim can get a volume only on nodes that cannot access a bound volume of the pod."""
     claims = known.store["volumeclaims"]
     bound = [name for name in places if (claim := claims.get((namespace, name))) is not None and claim.volume]
     for (name, terms), other in itertools.product(places.items(), bound):
@@ -112,7 +111,10 @@ def _check_together(namespace: str, places: Mapping[str, volumes.Terms], known: 
 
 
 def exclude(first: Sequence[node_admission.Requirement], second: Sequence[node_admission.Requirement]) -> bool:
-    """Return whether no node can fulfil two terms, whichever nodes come; a passing requirement says its own reason."""
+    """Return whether two node selector terms contradict each other, by `In` requirements with disjoint values.
+
+    Transient requirements in `first` are ignored, because they carry their own explanation.
+    """
     return any(
         (own.key, own.operator, other.operator) == (other.key, "In", "In") and set(own.values).isdisjoint(other.values)
         for own, other in itertools.product(first, second)
@@ -121,7 +123,7 @@ def exclude(first: Sequence[node_admission.Requirement], second: Sequence[node_a
 
 
 def _named(pod: pods.Pod, terms: volumes.Terms) -> volumes.Terms:
-    """Return what a volume asks of nodes, marked as such where the pod does not ask for the same."""
+    """Flag the requirements in `terms` as coming from a volume, except those that the pod's own selector also has."""
     own = pod.nodes.selector
     return tuple(tuple(each if each in own else replace(each, volume=True) for each in term) for term in terms)
 
@@ -142,7 +144,8 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
         if not claim.bound:
             raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
         return there.among(known.zone_labels)
-    if claim is None and (volume.storage_class is None or pod.uid in known.by_uid):  # a template has no claims yet
+    # A template's claims do not exist yet.
+    if claim is None and (volume.storage_class is None or pod.uid in known.by_uid):
         raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
     wanted = claim.storage_class if claim is not None else volume.storage_class or None
     name, storage = volumes.storage_class(wanted, known.store["storageclasses"])
@@ -151,10 +154,11 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
     if storage is None or not storage.waits:
         raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
     for meant in (known.store["volumes"][each] for each in sorted(known.meant.get(key, ()))):
-        if meant.suits(key, claim, name):  # the two are bound before any other is looked at
+        if meant.suits(key, claim, name):  # A volume that is pre-bound to the claim takes precedence.
             return cast(volumes.Terms, meant.nodes)
     if claim.selected:
-        why = f"its volume is being provisioned for node {claim.selected}"  # until its driver gives that up
+        # This lasts until the CSI driver gives up on that node.
+        why = f"its volume is being provisioned for node {claim.selected}"
         if ("", claim.selected) not in known.store["nodes"]:
             why = (
                 f"PersistentVolumeClaim {volume.claim} is promised to node {claim.selected}, which no longer exists; "
@@ -172,9 +176,9 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.Worl
 def _ready(
     pod: pods.Pod, key: str, claim: volumes.VolumeClaim, name: str, known: world.World
 ) -> set[tuple[node_admission.Requirement, ...]]:
-    """Return where free volumes serve a claim of a class that also makes some: kube-scheduler tries those first.
+    """Return the node terms of free volumes that match a claim. kube-scheduler tries those before provisioning.
 
-    A place counts only with a volume for each such claim of the gang, since a plan may put all of its pods there.
+    A location counts only if it has a volume for each such claim of the gang, because a plan may put all pods there.
     """
     if not any(volume.suits(key, claim, name) for volume in known.store["volumes"].values() if volume.free):
         return set()
@@ -190,7 +194,7 @@ def _ready(
 
 
 def _lacks_volume(claim: volumes.VolumeClaim | None, name: str, known: world.World) -> bool:
-    """Return whether a claim may take a free volume of a class; so may one that is still to be made."""
+    """Return whether a claim may still bind a free volume of the class `name`. A claim that does not exist yet may."""
     if claim is None:
         return True
     of_class = volumes.storage_class(claim.storage_class, known.store["storageclasses"])[0] == name
@@ -198,7 +202,7 @@ def _lacks_volume(claim: volumes.VolumeClaim | None, name: str, known: world.Wor
 
 
 def _free(key: str, claim: volumes.VolumeClaim, name: str, known: world.World) -> volumes.Terms:
-    """Return where the volumes are to which a claim can be bound."""
+    """Return the node terms of the free volumes that match a claim, () for any node. Raise `NotYet` if none matches."""
     able = [volume.nodes for volume in local_disks.unclaimed(known) if volume.suits(key, claim, name)]
     if not able:
         raise outlines.NotYet(f"a free PersistentVolume of class {name} for claim {key}")
@@ -206,7 +210,7 @@ def _free(key: str, claim: volumes.VolumeClaim, name: str, known: world.World) -
 
 
 def _check_alone(pod: pods.Pod, volume: pod_resources.ClaimedVolume, known: world.World) -> None:
-    """Refuse a pod while another one has a volume that is for one pod, or is about to have it."""
+    """Raise `NotYet` if a ReadWriteOncePod claim is used by another placed pod or reserved for another gang."""
     for other in known.sharing(pod, volume.claim):
         if other.uid not in known.thought_away:
             raise outlines.NotYet(
