@@ -1,6 +1,6 @@
-"""A compiled fleet as bytes, and back: what a decision log needs to decide again.
+"""Serialises cluster topologies, which are needed to replay a decision log.
 
-A file has a whole fleet, or its difference from an earlier one.
+A file holds either a full topology or its difference from an earlier one.
 """
 
 import hashlib
@@ -16,13 +16,13 @@ from scheduler.model import fabrics
 from scheduler.model.nodes import NodeTopology
 from scheduler.snapshot import topologies, trees
 
-with lazy_imports.deferred():  # the live scheduler makes no graphs
+with lazy_imports.deferred():  # The live scheduler never builds a graph.
     import networkx as nx
 
 
 @dataclass(frozen=True, slots=True)
 class _Document:
-    """The tree in preorder and the machines in rank order."""
+    """A serialised topology: the domain tree in preorder and the nodes in rank order."""
 
     levels: tuple[str, ...]
     names: tuple[str, ...]
@@ -33,7 +33,7 @@ class _Document:
 
 
 def dump(fleet: topologies.Topology) -> bytes:
-    """Return a fleet as JSON; equal fleets give equal bytes."""
+    """Serialise a topology as JSON. Equal topologies give equal bytes."""
     tree = fleet.tree
     return msgspec.json.encode(
         _Document(
@@ -48,13 +48,7 @@ def dump(fleet: topologies.Topology) -> bytes:
 
 
 def load(data: bytes) -> topologies.Topology:
-    """Compile the fleet that `dump` wrote.
-
-    Raises
-    ------
-    ValueError
-        No such document, or a tree that contradicts itself.
-    """
+    """Decode and compile a topology written by `dump`. Raise `ValueError` if it is malformed or inconsistent."""
     document = msgspec.json.decode(data, type=_Document)
     graph: nx.DiGraph[str] = nx.DiGraph()
     machines = {machine.name: machine for machine in document.nodes}
@@ -67,7 +61,7 @@ def load(data: bytes) -> topologies.Topology:
 
 
 class _Whole(msgspec.Struct):
-    """A `_Document` whose machines stay encoded."""
+    """A serialised topology like `_Document`, but with its nodes left as raw JSON."""
 
     levels: tuple[str, ...]
     names: list[str]
@@ -78,7 +72,7 @@ class _Whole(msgspec.Struct):
 
 
 class _Vertex(msgspec.Struct):
-    """A domain or a node. Its parent is named, since numbers change with every node that comes before it."""
+    """A domain or node in a topology diff. It refers to its parent by name, because indices shift as nodes change."""
 
     name: str
     level: int
@@ -87,7 +81,7 @@ class _Vertex(msgspec.Struct):
 
 
 class _Difference(msgspec.Struct):
-    """The tree in preorder, as new vertices and ranges of those of the fleet `base`. Names break ties."""
+    """A topology diff: the tree in preorder, as new vertices and ranges copied from `base`. The tie order is by name."""
 
     base: str
     levels: tuple[str, ...]
@@ -101,9 +95,10 @@ _NO_MACHINE = msgspec.Raw(b"null")
 def dump_difference(
     base: str, before: topologies.Topology, after: topologies.Topology, most: int
 ) -> tuple[bytes, int] | None:
-    """Return a fleet as its difference from the one that is named `base`, with the number of machines in that.
+    """Serialise `after` as a diff against `before`, whose file is named `base`, and count its new or changed nodes.
 
-    None if there are more than `most`, if the levels have changed, or if the fleet does not break ties by name.
+    Return None if there are more than `most` of those, if the levels changed, or if `after` does not break ties by
+    name.
     """
     tree, unchanged = after.tree, topologies.unchanged_rows(before, after.nodes)
     by_tie = [after.nodes[row].name for row in np.argsort(after.tie).tolist()]
@@ -134,12 +129,12 @@ def _vertex(fleet: topologies.Topology, vertex: int) -> _Vertex:
 
 
 def whole(name: str, read: Callable[[str], bytes]) -> bytes:
-    """Return a fleet as `dump` writes it; `read` returns the file of a name.
+    """Reconstruct a topology's full JSON by applying its chain of diffs. `read` returns a file's content by name.
 
     Raises
     ------
     ValueError
-        A file is no fleet, or a difference does not fit its base.
+        A file is malformed, or a diff does not apply to its base.
     """
     data, differences = read(name), dict[str, _Difference]()
     while data.startswith(_DIFFERENCE):
@@ -184,5 +179,5 @@ def _joined(levels: tuple[str, ...], vertices: list[_Vertex]) -> _Whole:
 
 
 def digest(data: bytes) -> str:
-    """Return the name of a fleet in decision logs."""
+    """Return the hash of a serialised topology, by which decision logs refer to it."""
     return hashlib.blake2b(data, digest_size=16).hexdigest()

@@ -1,6 +1,6 @@
-"""What the decision logs say of one gang, read without deciding anything again.
+"""Extracts one gang's history from the decision logs without replaying them.
 
-Logs take gigabytes: lines that do not name the gang are passed over unread.
+Logs can take gigabytes, so lines that do not mention the gang are not decoded.
 """
 
 import dataclasses
@@ -22,16 +22,16 @@ from scheduler.placement import placements
 from scheduler.record import journals, logs
 
 BLOCK_BYTES = 1 << 20
-"""Read at a time; a search in it holds up no other thread for long."""
+"""The size of each read, small enough that searching it does not block other threads for long."""
 
 ENDS = (events.GangFinished.__name__, events.GangCancelled.__name__)
-"""After these the machine knows the gang no more."""
+"""The events after which the decision machine forgets a gang."""
 
 FACT_TYPES = (causes.Cause, node_admission.Admission, gangs.RolesApart, gangs.LabelRule)
-"""The classes of which the core makes facts."""
+"""The classes that can appear among the facts of a logged `Cause`."""
 
 MOST_BYTES = 256 << 20
-"""Of the newest logs, in which gangs are looked for that have ended."""
+"""How many bytes of the newest logs are searched for gangs that have ended."""
 
 _FLEET = rb'"kind":"TopologyChanged"|^\{"version":'
 _END = re.compile(rb'"kind":"(?:%s)"' % "|".join(ENDS).encode())
@@ -39,14 +39,14 @@ _END = re.compile(rb'"kind":"(?:%s)"' % "|".join(ENDS).encode())
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An event with what was decided about the gang.
+    """A logged event with its effects on one gang.
 
     Attributes
     ----------
     at : float
-        Seconds since 1970, as exact as the beginning of the log is known: to a second or so.
+        Unix time, accurate to about a second because it is derived from the log's start time.
     event : str
-        Its kind.
+        The event's class name.
     is_own : bool
         Whether the event is about the gang itself.
     """
@@ -59,16 +59,16 @@ class Step:
 
 @dataclass(slots=True)
 class GangRecord:
-    """The last run of a gang, over several leaders if need be.
+    """The history of a gang's most recent run, which may span the logs of several leaders.
 
     Attributes
     ----------
     key : str
         ``namespace/name``.
     gang : Gang
-        As it was last.
+        Its latest version.
     fleet : str
-        Name of the fleet in which it got its devices last; "" if it got none.
+        The digest of the topology in which it was last placed, or "" if it never was.
     """
 
     key: str
@@ -78,29 +78,25 @@ class GangRecord:
 
     @property
     def placement(self) -> placements.Placement | None:
-        """Return where it was last, None if it never started."""
+        """Return the gang's latest placement, or None if it never started."""
         started = (effects.Start, effects.Refill)
         places = [effect.placement for step in self.steps for effect in step.follows if isinstance(effect, started)]
         return places[-1] if places else None
 
 
 class TooLong(LookupError):
-    """The logs were not searched to their beginning; the message says how far."""
+    """The search timed out before reaching the oldest log. The message states how far back it got."""
 
 
 def find(folder: Path, namespace: str, names: Sequence[str], most_s: float) -> GangRecord | None:
-    """Return the last run of a gang that has one of some names, None if no log knows it.
+    """Search the decision logs for the latest run of a gang that matches `names`, or return None.
 
     Parameters
     ----------
     names : sequence of str
-        Regular expressions; of the gangs that match, the one counts that was heard of last.
+        Regular expressions. If several gangs match, the most recently logged one is returned.
     most_s : float
-        Seconds after which no further log is begun.
-
-    Raises
-    ------
-    TooLong
+        After this many seconds, `TooLong` is raised instead of opening another log.
     """
     wanted = re.compile(b'"(%s/(?:%s))"' % (re.escape(namespace).encode(), "|".join(names).encode()))
     end, record = time.monotonic() + most_s, None
@@ -116,12 +112,12 @@ def find(folder: Path, namespace: str, names: Sequence[str], most_s: float) -> G
                 record.steps[:0] = before.steps
                 record.fleet = record.fleet or before.fleet
         if record is not None and (before is None or before.steps[0].event != events.Adopted.__name__):
-            break  # it did not run yet when this log began
+            break  # The gang was not yet running when this log began.
     return record
 
 
 def ended(folder: Path, most: int) -> list[tuple[float, str]]:
-    """Return when which gangs have ended, newest first, as far as the newest `MOST_BYTES` of the logs say."""
+    """Return ``(Unix time, name)`` of up to `most` ended gangs, newest first, from the newest `MOST_BYTES` of logs."""
     gone: list[tuple[float, str]] = []
     read = 0
     for term in reversed(journals.terms(folder) if folder.is_dir() else []):
@@ -136,11 +132,9 @@ def ended(folder: Path, most: int) -> list[tuple[float, str]]:
 
 
 def node_devices(folder: Path, fleet: str) -> list[tuple[str, tuple[str, ...]]]:
-    """Return the nodes of a fleet in the order of their numbers, each with the names of its GPUs; none where a plugin has them.
+    """Return the node names of a logged topology in row order, each with its GPU names, or raise `OSError`.
 
-    Raises
-    ------
-    OSError
+    GPUs of a device plugin are omitted.
     """
     nodes = msgspec.json.decode(journals.read_fleet(folder, fleet), type=_Fleet).nodes
     named = (
@@ -178,12 +172,12 @@ class _EndLine(msgspec.Struct):
 
 
 def _of_term(folder: Path, term: str, wanted: re.Pattern[bytes]) -> dict[str, GangRecord]:
-    """Return the gangs of one log that match, each with its last run."""
+    """Return the latest run of each gang whose key matches `wanted`, in the log of one leadership term."""
     fleet, offset_s = "", _offset_s(folder, term)
     records: dict[str, GangRecord] = {}
     for line in _matching(journals.parts(folder, term), re.compile(wanted.pattern + b"|" + _FLEET)):
         content = msgspec.json.decode(line)
-        if "kind" not in content:  # the head
+        if "kind" not in content:  # The header line.
             fleet = content["scored"]["fleet"]
             continue
         if content["kind"] == events.TopologyChanged.__name__:
@@ -194,7 +188,7 @@ def _of_term(folder: Path, term: str, wanted: re.Pattern[bytes]) -> dict[str, Ga
 
 
 def _add(records: dict[str, GangRecord], key: str, content: dict[str, Any], context: tuple[float, str]) -> None:
-    """Add what a line says of a gang; after its end another run begins."""
+    """Add a decoded log line to the record of the gang `key`. A gang that reappears after ending gets a new record."""
     offset_s, fleet = context
     event = content["event"]
     own = event.get("gang")
@@ -216,13 +210,13 @@ def _add(records: dict[str, GangRecord], key: str, content: dict[str, Any], cont
 
 
 def _effect(content: dict[str, Any], gang: gangs.Gang) -> effects.Effect:
-    """Return an effect as it was decided."""
+    """Rebuild an effect from its logged JSON, substituting `gang` for the gang's name."""
     made: effects.Effect = _made(logs.EFFECTS[content["kind"]], content, gang)
     return made
 
 
 def _made(kind: type, content: dict[str, Any], gang: gangs.Gang) -> Any:
-    """Return a value whose gang is left out, or is there by its name alone."""
+    """Build a dataclass of type `kind` from logged JSON, filling in `gang`, which the log omits or only names."""
     hints = _hints(kind)
     values: dict[str, Any] = {"gang": gang}
     for part in dataclasses.fields(kind):
@@ -236,7 +230,7 @@ def _made(kind: type, content: dict[str, Any], gang: gangs.Gang) -> Any:
 
 
 def _rejection(content: dict[str, Any]) -> reasons.Rejection:
-    """Return a refusal with its causes. Format 2 has their sentence instead."""
+    """Rebuild a logged rejection with its causes. Log format 2 has a message instead, which becomes a `Note` cause."""
     found = _fact(content.get("causes", []))
     if detail := content.get("detail"):
         found = (causes.Cause.of("Note", text=detail),)
@@ -244,7 +238,7 @@ def _rejection(content: dict[str, Any]) -> reasons.Rejection:
 
 
 def _fact(value: Any) -> Any:
-    """Return a cause, or one of its facts, as it was logged. JSON names no types, so an object is known by its fields."""
+    """Rebuild a logged cause or one of its facts. The JSON has no type tags, so classes are recognised by their fields."""
     if isinstance(value, list):
         return tuple(map(_fact, value))
     if not isinstance(value, dict):
@@ -260,20 +254,20 @@ def _hints(kind: type) -> dict[str, Any]:
 
 
 def _offset_s(folder: Path, term: str) -> float:
-    """Return the seconds since 1970 less the times of a log: its name says when it began, and its first event came then."""
+    """Return the offset that converts a log's times to Unix time, taking its first event to be at the time in its name."""
     log = journals.lines(folder, term)
     next(log, b"")
     first = next(log, b"")
     try:
         began = datetime.datetime.strptime(term.partition("-")[0], "%Y%m%dT%H%M%S.%f").replace(tzinfo=datetime.UTC)
-    except ValueError:  # a log of another program than the scheduler
+    except ValueError:  # The log was not written by the scheduler.
         return 0.0
     now: float = msgspec.json.decode(first)["now"] if first else 0.0
     return began.timestamp() - now
 
 
 def _matching(parts: Iterable[Path], wanted: re.Pattern[bytes]) -> Iterator[bytes]:
-    """Yield the whole lines in which a pattern is."""
+    """Yield the complete lines of the files that contain a match of `wanted`."""
     for path in parts:
         with path.open("rb") as file:
             rest = b""

@@ -1,4 +1,4 @@
-"""A machine whose every event and decision is logged before it is acted on."""
+"""Writes the decision log, which records every event and its effects before they are carried out."""
 
 import functools
 import re
@@ -14,21 +14,23 @@ from scheduler.record.lines import encode, head
 from scheduler.snapshot import topologies
 
 PART_BYTES = 64 << 20
-"""A log goes on in another file after so many bytes."""
+"""A log continues in a new file after this many bytes."""
 
 KEEP_TERMS = 1000
-"""Logs kept: one for each time that a scheduler began to lead. So a leader that is restarted again and again, with short logs,
-does not drive out the long ones."""
+"""The maximum number of logs retained, one per leadership term.
+
+It is high so that the short logs of a crash-looping leader do not displace the long ones.
+"""
 
 KEEP_BYTES = 4 << 30
-"""Logs of earlier terms go, oldest first, when all together with their fleets are larger."""
+"""The size limit of all logs and their topology files. Above it, the logs of the oldest terms are deleted."""
 
 _NAME = re.compile(r"decisions-(.+)-(\d{4})\.jsonl")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PackedFleet:
-    """A fleet with the name and the content of its file."""
+    """A topology with its digest and its compressed file content."""
 
     topology: topologies.Topology
     name: str
@@ -36,38 +38,39 @@ class PackedFleet:
 
 
 def pack(fleet: topologies.Topology) -> PackedFleet:
-    """Make the file of a fleet, without writing it."""
+    """Serialise and compress a topology in memory, without writing a file."""
     data = fleet_files.dump(fleet)
     return PackedFleet(fleet, fleet_files.digest(data), zlib.compress(data, 1))
 
 
 @dataclass(slots=True, eq=False)
 class Journal:
-    """A machine and its log.
+    """Wraps a decision machine and logs each event with its effects.
 
     Parameters
     ----------
     folder : Path
-        Of the logs; made when it is missing.
+        The directory of the logs, created if missing.
     term : str
-        Names this log: time and identity of the leader. Logs sort by it.
+        This log's name, made of the start time and the leader's identity. Logs are sorted by it.
     failed : callable
-        Called once when the log can't be written. Decisions go on without one: gangs matter more than their story.
+        Called once if the log cannot be written. Scheduling then continues without a log.
     most_bytes : int
-        Of all logs of the folder together.
+        The size limit of all logs in the directory.
     filled : callable
-        Called when this log alone takes half of that. Only a new term can begin another one.
+        Called when this log alone exceeds half of that limit. Only a new term can start another log.
     base : PackedFleet, optional
-        A recent fleet; the first one of the log is written as its difference from that.
+        A recent topology, against which the log's first topology is written as a diff.
 
     Notes
     -----
-    The line is given to the operating system before `handle` returns, so it survives the end of the process but not
-    that of the machine. Fleets are files of their own, named by digest, written once and packed. Those that no log names
-    any more go with the logs.
+    Each line reaches the operating system before `handle` returns, so it survives a crash of the process but not of the
+    host. Topologies are separate compressed files, named by digest and written once. They are deleted when no log
+    refers to them.
 
-    500 nodes take 8 MB, and each node that comes or goes makes another fleet. So a fleet is written as its difference from
-    the one before, until the differences have as many machines as the fleet: no fleet takes more than twice as long to read.
+    A topology of 500 nodes takes 8 MB, and every node change creates a new one. So each is written as a diff against
+    the previous one, until the diffs hold as many nodes as the cluster. That at most doubles the time to read a
+    topology.
     """
 
     machine: decision_machine.Machine
@@ -84,10 +87,10 @@ class Journal:
     _file: BinaryIO | None = field(default=None)
     base: PackedFleet | None = field(default=None, kw_only=True)
     _latest: tuple[str, topologies.Topology] | None = field(default=None, init=False)
-    _changes: int = field(default=0, init=False)  # machines in the differences since the last whole fleet
+    _changes: int = field(default=0, init=False)  # The number of nodes in the diffs since the last full topology.
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
-        """Decide as the machine does, and write it down."""
+        """Pass an event to the decision machine, log it with its effects, and return the effects."""
         name = self._attempt(lambda: self._before(event)) or ""
         done = self.machine.handle(event, now)
         self._number += 1
@@ -95,17 +98,17 @@ class Journal:
         return done
 
     def begin(self) -> None:
-        """Have a log before the first event, which would else wait for it: a fleet of 5,000 nodes takes seconds to write."""
+        """Open the log now, so that the first event does not wait. Writing a 5,000-node topology takes seconds."""
         self._attempt(lambda: self._before(events.Tick()))
 
     def _before(self, event: events.Event) -> str:
-        """Have a log, and the fleet of an event in a file; return its name."""
+        """Open the log if needed. For `TopologyChanged`, store the new topology and return its digest, otherwise ""."""
         if self._file is None:
             self._open(head(self.machine, self._fleet(self.machine.scoring.topology), self.term))
         return self._fleet(event.scoring.topology) if isinstance(event, events.TopologyChanged) else ""
 
     def _attempt(self, write: Callable[[], str | None]) -> str | None:
-        """Write, unless the log has ended; a log with a gap would not replay, so the first failure ends it."""
+        """Call `write` unless logging has stopped. The first `OSError` stops it, because a log with a gap cannot replay."""
         if self.ended:
             return None
         try:
@@ -117,7 +120,6 @@ class Journal:
             return None
 
     def close(self) -> None:
-        """End the log."""
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -149,7 +151,7 @@ class Journal:
             self.filled()
 
     def _fleet(self, fleet: topologies.Topology) -> str:
-        """Write a fleet down and return its name."""
+        """Store a topology, as a diff if possible, and return its digest."""
         if (base := self.base) is not None:
             self.base, self._latest = None, (base.name, base.topology)
             self._store(base.name, lambda: base.content)
@@ -166,7 +168,7 @@ class Journal:
         return name
 
     def _store(self, name: str, content: Callable[[], bytes]) -> None:
-        """Have the file of a fleet, and note that this log needs it."""
+        """Write a topology file unless it exists, and add its name to the list of topologies that this log needs."""
         path = packed_path(self.folder, name)
         self.folder.mkdir(parents=True, exist_ok=True)
         if not path.exists():
@@ -180,7 +182,7 @@ class Journal:
 
 
 def clean(folder: Path, keep: int, most_bytes: int, term: str) -> None:
-    """Remove the oldest logs but `keep`, and more while all are larger than allowed; never that of `term`."""
+    """Delete the oldest logs until at most `keep` others remain and the folder fits `most_bytes`. `term` is never deleted."""
     old = [other for other in terms(folder) if other != term]
     _remove_unnamed_fleets(folder)
     while old and (len(old) > keep or sum(path.stat().st_size for path in folder.iterdir()) > most_bytes):
@@ -198,28 +200,22 @@ def _remove_unnamed_fleets(folder: Path) -> None:
 
 
 def names_path(folder: Path, term: str) -> Path:
-    """Return the file that names the fleets of a log."""
+    """Return the path of the file that lists the topologies which a log refers to."""
     return folder / f"fleets-{term}.txt"
 
 
 def packed_path(folder: Path, name: str) -> Path:
-    """Return the file of a fleet."""
+    """Return the path of a compressed topology file."""
     return folder / f"fleet-{name}.json.zlib"
 
 
 def fleet_path(folder: Path, name: str) -> Path:
-    """Return the file of a fleet as release 0.1.0 wrote it, unpacked."""
+    """Return the path of an uncompressed topology file, as release 0.1.0 wrote it."""
     return folder / f"fleet-{name}.json"
 
 
 def read_fleet(folder: Path, name: str) -> bytes:
-    """Return a fleet that a log names, as `fleet_files.dump` writes it.
-
-    Raises
-    ------
-    OSError
-        It is not there, or not whole.
-    """
+    """Return the full JSON of the logged topology `name`. Raise `OSError` if a file is missing or damaged."""
     try:
         return fleet_files.whole(name, functools.partial(_read_file, folder))
     except ValueError as error:
@@ -237,7 +233,7 @@ def _read_file(folder: Path, name: str) -> bytes:
 
 
 def terms(folder: Path) -> list[str]:
-    """Return the logs of a folder, oldest first."""
+    """Return the names of the leadership terms that have a log in the folder, oldest first."""
     names = (_NAME.fullmatch(path.name) for path in folder.iterdir())
     return sorted({match.group(1) for match in names if match})
 
@@ -248,7 +244,7 @@ def parts(folder: Path, term: str) -> list[Path]:
 
 
 def lines(folder: Path, term: str) -> Iterator[bytes]:
-    """Yield the lines of a log over its parts, the head first; a last line that was cut off is left out."""
+    """Yield the lines of all files of a log, starting with the header, and skip a truncated last line."""
     for path in parts(folder, term):
         with path.open("rb") as file:
             yield from (row for row in file if row.endswith(b"\n"))

@@ -1,8 +1,8 @@
-"""Checks the recorded effects of a decision log: no device twice (S1), whole gangs (S3), quotas (S5).
+"""Audits a decision log for three invariants: no device allocated twice (S1), whole gangs (S3), and quotas (S5).
 
-The ledger adds up what the log says and decides nothing, so it needs no rules of the release that wrote the log. Where a log
-leaves a fact open, the ledger assumes the case that keeps the invariants. Pods of other schedulers are not counted: the
-machine may give their devices to a gang that waits for them to terminate.
+The ledger only adds up the recorded effects, so it works on logs of any release. Where a log is ambiguous, it assumes
+the case that satisfies the invariants. Pods of other schedulers are not counted, because the decision machine may give
+their devices to a gang that waits for them to terminate.
 """
 
 from collections import Counter, defaultdict
@@ -18,7 +18,7 @@ from scheduler.snapshot import snapshots, topologies
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """An invariant of docs/architecture.md that the decisions about one event break."""
+    """A violation of an invariant in docs/architecture.md by the effects of the event `number`."""
 
     number: int
     invariant: str
@@ -26,12 +26,7 @@ class Violation:
 
 
 def check(log: logs.Log) -> Iterator[Violation]:
-    """Yield the violations of a log in order.
-
-    Raises
-    ------
-    LogError
-    """
+    """Yield the invariant violations in a log, in order. Raise `LogError` if it cannot be read."""
     ledger = _Ledger(log.fleet(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
     ledger.tenants = log.head.config.tenants
     for entry in log.entries():
@@ -43,7 +38,7 @@ _Broken = Iterator[tuple[str, str]]
 
 @dataclass(frozen=True, slots=True)
 class _Use:
-    """A device or a part of it, by name, since positions change with the fleet. `slices` is the mask of a partition."""
+    """An allocation of a device, share or MIG partition. It names the device, because indices change with the topology."""
 
     device: str
     milli: int = 0
@@ -52,17 +47,17 @@ class _Use:
 
 @dataclass(slots=True)
 class _Account:
-    """One gang.
+    """The ledger's record of one gang.
 
     Attributes
     ----------
     asked, placed : tuple of Gang
-        The gang as it was last asked for, and as it last got devices. Effects name a gang without saying which of these
-        it is: one whose change was refused is queued again as it was.
+        The gang's versions as last submitted, and as last placed. An effect may refer to either, because a gang whose
+        change was rejected is queued again in its old version.
     milli : int
-        What it counted against its quota when it last got devices.
+        The milli-GPUs charged to its quota when it was last placed.
     nodes : tuple of str
-        Where it holds devices now.
+        The nodes on which it currently holds devices.
     """
 
     asked: tuple[gangs.Gang, ...]
@@ -73,12 +68,13 @@ class _Account:
 
 @dataclass(slots=True)
 class _Ledger:
-    """Who holds which devices.
+    """Tracks each gang's devices and each tenant's usage while a log is read.
 
     Attributes
     ----------
     first_release : bool
-        That release applied quotas only to starts, and ignored an `Adopted` for a gang that held devices.
+        Whether the first release wrote the log. It applied quotas only to starts, and ignored `Adopted` for a gang that
+        held devices.
     """
 
     fleet: topologies.Topology
@@ -92,9 +88,10 @@ class _Ledger:
     used: Counter[str] = field(default_factory=Counter)
 
     def apply(self, entry: logs.Entry) -> _Broken:
-        """Book an event and its decisions."""
+        """Apply a logged event and its effects to the ledger, and yield ``(invariant, detail)`` for each violation."""
         for decision in entry.decisions:
-            if decision.kind is effects.Expire:  # the machine expires reservations before it reads the event
+            # The decision machine expires reservations before it handles the event.
+            if decision.kind is effects.Expire:
                 self._release(decision.gang)
         placed = {decision.gang for decision in entry.decisions if decision.grants}
         yield from self._note(entry)
@@ -108,7 +105,7 @@ class _Ledger:
                 self._forget(decision.gang)
         if isinstance(entry.event, events.Adopted):
             placed.add(entry.event.gang.name)
-        # Only now: after a change of the fleet, one gang may get a device before the log says that another has lost it.
+        # Check this last. After a topology change, a gang may get a device before the log shows another gang losing it.
         yield from self._overcommitted(placed & self.accounts.keys())
 
     def _note(self, entry: logs.Entry) -> _Broken:
@@ -119,7 +116,7 @@ class _Ledger:
                 account.asked = tuple(dict.fromkeys((*account.asked, gang)))
             case events.GangChanged(gang, stays) if gang.name in self.accounts:
                 self.accounts[gang.name].asked = (gang,)
-                if max(stays, default=-1) < 0:  # no pod stays, and the machine may queue the gang without an effect
+                if max(stays, default=-1) < 0:  # No pod remains, so the gang may be requeued without an effect.
                     self._release(gang.name)
             case events.GangFinished(name) | events.GangCancelled(name):
                 if name in self.hidden:
@@ -165,10 +162,10 @@ class _Ledger:
             yield from self._beyond_quota(name, account.placed[0].tenant)
 
     def _versions(self, account: _Account, decision: logs.Decision, event: events.Event) -> tuple[gangs.Gang, ...]:
-        """Return the gangs that a decision may be about."""
+        """Return the versions of the gang that a logged decision may refer to."""
         if decision.kind is effects.Start or not account.placed:
             return tuple(dict.fromkeys((*account.asked, *account.placed)))
-        if decision.keeps and decision.eviction is None:  # it runs on without the pods of a node that is gone
+        if decision.keeps and decision.eviction is None:  # The gang continues without its pods on a lost node.
             return tuple(gangs.left(gang, decision.keeps) for gang in account.placed)
         changed = isinstance(event, events.GangChanged) and event.gang.name == decision.gang
         return account.asked if changed and not decision.keeps else account.placed
@@ -202,7 +199,7 @@ class _Ledger:
         self.accounts.pop(name, None)
 
     def _beyond_tree(self, name: str, tenant: str) -> _Broken:
-        """Check the limits on all models together, of a tenant and its ancestors."""
+        """Yield a violation for the tenant and each ancestor whose GPU usage, over all models, exceeds its limit."""
         tree = self._tree = self._tree or tenant_trees.resolve(self.limits, self.tenants, cluster_models.of(self.fleet))
         for node in (node for node in tree[tenant].path if node != tenant_trees.FILE):
             most = tree[node].limit().ceiling

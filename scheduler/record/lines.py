@@ -1,4 +1,4 @@
-"""One line of the decision log: an event, what was decided, and what state that left."""
+"""Encodes and decodes lines of the decision log. Each has an event, its effects, and a digest of the resulting state."""
 
 import dataclasses
 import enum
@@ -19,7 +19,7 @@ from scheduler.placement.pricing import targets
 from scheduler.record import fleet_files
 
 VERSION = 3
-"""Of the format. Version 2 names no release and omits some fields that have their defaults."""
+"""The version of the log format. Version 2 does not record the release, and omits some fields with default values."""
 
 FIRST_RELEASE = "0.1.0 (commit 119687d)"
 SECOND_RELEASE = "0.1.0 (commit f5088670)"
@@ -32,7 +32,7 @@ LoadFleet = Callable[[str], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Scored:
-    """A fleet and how it is scored; the fleet is in a file of its own, named by its digest."""
+    """The logged form of a `Scoring`. `fleet` is the digest of the topology, which is stored in a separate file."""
 
     fleet: str
     policy: dict[str, Any]
@@ -42,7 +42,7 @@ class Scored:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """First line: how the machine began, and which release wrote the log."""
+    """A log's header line: the decision machine's initial configuration, and the release that wrote the log."""
 
     version: int
     scored: Scored
@@ -54,37 +54,31 @@ class Head:
 
 @functools.cache
 def running_release() -> str:
-    """Return the release of this program."""
+    """Return the version of the installed Muster package."""
     return metadata.version("muster-scheduler")
 
 
 def scored(scoring: scorings.Scoring, name: str) -> Scored:
-    """Describe a scoring whose fleet has a name."""
+    """Convert a scoring to its logged form, with `name` as the digest of its topology."""
     return Scored(name, scoring.policy.model_dump(mode="json", by_alias=True), scoring.target, scoring.seed)
 
 
 def compiled(scored: Scored, load: LoadFleet) -> scorings.Scoring:
-    """Compile a scoring anew."""
+    """Rebuild a `Scoring` from its logged form, reading its topology with `load`."""
     chosen = scoring_policies.ScoringPolicy.model_validate(scored.policy)
     return scorings.compile_scoring(chosen, fleet_files.load(load(scored.fleet)), scored.target, scored.seed)
 
 
 def head(machine: decision_machine.Machine, name: str, term: str) -> bytes:
-    """Return the first line of a log."""
+    """Encode a log's header line. `name` is the digest of the initial topology."""
     first = Head(VERSION, scored(machine.scoring, name), machine.config, machine.tiers, term, running_release())
     return msgspec.json.encode(first) + b"\n"
 
 
 def decode_head(line: bytes) -> Head:
-    """Return a first line of any release in today's form.
-
-    Raises
-    ------
-    ValueError
-        An unknown version, or no first line.
-    """
+    """Decode a log header of any supported version. Raise `ValueError` if it is malformed or of an unknown version."""
     first = msgspec.json.decode(line, type=Head)
-    if first.version == 2:  # only the second release numbered its rules
+    if first.version == 2:  # Only the second release wrote an `edition` field.
         numbered = "edition" in msgspec.json.decode(line)["config"]
         return replace(first, release=SECOND_RELEASE if numbered else FIRST_RELEASE)
     if first.version != VERSION:
@@ -93,13 +87,7 @@ def decode_head(line: bytes) -> Head:
 
 
 def begin(line: bytes, load: LoadFleet) -> decision_machine.Machine:
-    """Return today's machine in the state that a first line describes.
-
-    Raises
-    ------
-    ValueError
-        As `decode_head`.
-    """
+    """Create a decision machine in the initial state that a log header describes. Raise `ValueError` for a bad header."""
     first = decode_head(line)
     return decision_machine.Machine(compiled(first.scored, load), first.config, first.tiers)
 
@@ -112,12 +100,9 @@ def encode(
     done: Sequence[effects.Effect],
     machine: decision_machine.Machine,
 ) -> bytes:
-    """Return the line of one event.
+    """Encode an event, its effects `done`, and a digest of the resulting state as one log line.
 
-    Parameters
-    ----------
-    name : str
-        Digest of the new fleet for `TopologyChanged`, "" for other events.
+    `name` is the digest of the new topology for `TopologyChanged`, and otherwise "".
     """
     content: Any = event
     if isinstance(event, events.TopologyChanged):
@@ -134,13 +119,7 @@ def encode(
 
 
 def decode(line: bytes, load: LoadFleet) -> tuple[int, float, events.Event]:
-    """Return number, time and event of a line.
-
-    Raises
-    ------
-    ValueError
-        The line is none, or names an event that this program does not know.
-    """
+    """Decode a log line into its number, time and event. Raise `ValueError` if it is malformed or of an unknown kind."""
     raw = msgspec.json.decode(line, type=dict[str, msgspec.Raw])
     try:
         kind = msgspec.json.decode(raw["kind"], type=str)
@@ -159,9 +138,10 @@ def decode(line: bytes, load: LoadFleet) -> tuple[int, float, events.Event]:
 
 
 def _upgraded(event: events.Event, written: msgspec.Raw) -> events.Event:
-    """Give the gang in an event of format 2 today's fields.
+    """Convert the gang in an event of log format 2 to the current fields.
 
-    There, `restart_is_futile` was ``anchored``, and the name of a follower began with its leader's and a dot.
+    That format called `restart_is_futile` ``anchored``. It had no `parents`: a follower's name began with its leader's
+    and a dot.
     """
     if not isinstance(event, events.GangSubmitted | events.GangChanged | events.GangHidden | events.Adopted):
         return event
@@ -174,7 +154,7 @@ def _upgraded(event: events.Event, written: msgspec.Raw) -> events.Event:
 
 
 def digest(machine: decision_machine.Machine) -> str:
-    """Return a digest of the state: occupancy, who holds and who waits, in order, what is reserved, and quotas."""
+    """Hash the decision machine's state: occupancy, placed and queued gangs in order, reservation expiries, and quotas."""
     hasher = hashlib.blake2b(digest_size=16)
     snapshot = machine.snapshot
     arrays = (
@@ -201,7 +181,7 @@ def digest(machine: decision_machine.Machine) -> str:
 
 
 def _effect(effect: effects.Effect) -> dict[str, Any]:
-    """Return an effect with its gang by name: the gang itself is in the event that brought it."""
+    """Convert an effect to a dictionary for the log. The gang appears only by name, since an earlier event has it in full."""
     content: dict[str, Any] = {"kind": type(effect).__name__}
     for field in dataclasses.fields(effect):
         value = getattr(effect, field.name)

@@ -1,6 +1,6 @@
-"""Opens a decision log of any release, without deciding anything.
+"""Reads a decision log of any release without replaying it.
 
-A field that an earlier release did not write gets its default, so every new field of an event needs one.
+A field that an earlier release did not write gets its default, so every new field of an event needs a default.
 """
 
 import typing
@@ -23,16 +23,16 @@ class LogError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """An effect without its explanations: scores, sentences and estimates, which any release may change.
+    """A logged effect without its scores, messages and estimates, which may differ between releases.
 
     Attributes
     ----------
     kind : type
         The class of the effect.
     gang : str
-        Its name; the gang itself is in an earlier event.
+        The gang's name. An earlier event has the full gang.
     grants : tuple of Grant
-        The devices of the whole gang after a `Start` or `Refill`.
+        The grants of the whole gang after a `Start` or `Refill`.
     eviction : Eviction or None
         Why the gang, or some of its pods, were evicted.
     keeps : tuple of int
@@ -48,14 +48,14 @@ class Decision:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One event of a log with what was decided.
+    """One decoded log line: an event and its decisions.
 
     Attributes
     ----------
     fleet : str
-        Digest of the new fleet for `TopologyChanged`, "" for other events.
+        The digest of the new topology for `TopologyChanged`, and otherwise "".
     line : bytes
-        As it was written.
+        The original line.
     """
 
     number: int
@@ -68,7 +68,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """The log of one term. Its lines are read on demand, since it may take gigabytes."""
+    """The decision log of one leadership term. Its lines are read on demand, because it may take gigabytes."""
 
     folder: Path
     term: str
@@ -76,15 +76,15 @@ class Log:
 
     @property
     def is_of_this_release(self) -> bool:
-        """Return whether the running release wrote the log, and can therefore repeat it to the byte."""
+        """Return whether the running release wrote the log, and can therefore reproduce it byte for byte."""
         return self.head.release == lines.running_release()
 
     def fleet(self) -> topologies.Topology:
-        """Return the fleet with which the log begins."""
+        """Return the cluster topology at the start of the log."""
         return fleet_files.load(self._load(self.head.scored.fleet))
 
     def machine(self) -> decision_machine.Machine:
-        """Return today's machine in the state in which the log begins."""
+        """Create a decision machine of the running release in the log's initial state."""
         try:
             return lines.begin(next(journals.lines(self.folder, self.term)), self._load)
         except (msgspec.MsgspecError, ValueError) as error:
@@ -123,12 +123,7 @@ class Log:
 
 
 def open_log(folder: Path, term: str = "") -> Log:
-    """Open a log of a folder, the newest unless `term` names one.
-
-    Raises
-    ------
-    LogError
-    """
+    """Open the log of `term` in a folder, by default the newest. Raise `LogError` if it is missing or unreadable."""
     known = journals.terms(folder) if folder.is_dir() else []
     if not known or (term and term not in known):
         have = f"it has {', '.join(known)}" if known else "it has no decision log"
@@ -141,7 +136,7 @@ def open_log(folder: Path, term: str = "") -> Log:
 
 
 def decisions(line: bytes) -> tuple[Decision, ...]:
-    """Return what the line of an event says was decided."""
+    """Decode the effects recorded in a log line."""
     return tuple(map(_decision, msgspec.json.decode(line, type=_Line).effects))
 
 

@@ -1,7 +1,7 @@
 """Replays the gangs of a decision log under other scoring policies.
 
-A log also holds the answers to its own decisions, such as when a gang was bound or ended. These are left out or moved, since
-the decisions differ now. Pods of other schedulers stay where and when they were.
+A log also holds the consequences of its own decisions, such as when a gang was bound or finished. The replay drops or
+shifts those events, because it decides differently. Pods of other schedulers keep their nodes and times.
 """
 
 from collections import Counter
@@ -16,23 +16,23 @@ from scheduler.model import requests
 from scheduler.record import logs
 
 SAMPLES = 200
-"""Times, evenly spaced over the log, at which stranded GPUs are measured."""
+"""The number of evenly spaced times in the log at which stranded GPUs are measured."""
 
 ANSWERS = (events.Bound, events.BindFailed, events.Reconsidered, events.EvictionRequested)
 
 
 @dataclass(slots=True, eq=False)
 class Survey:
-    """What a first pass over a log finds. Events are known by their numbers.
+    """A first pass over a log that collects each gang's run time for a policy replay. Events are identified by number.
 
     Attributes
     ----------
     runs : dict of int to Run
-        By the submission of each gang that started and ended.
+        The run of each gang that started and ended, keyed by its submission event.
     left_out : set of int
-        The ends of those gangs, and submissions and adoptions of a gang that is known already.
+        The events to skip: the ends of those gangs, and repeated submissions or adoptions of a gang.
     policies : set of str
-        Names of the ScoringPolicy objects that were in force at any time.
+        The names of all ScoringPolicy objects that were ever in effect.
     """
 
     log: logs.Log
@@ -43,7 +43,7 @@ class Survey:
     first_s: float = 0.0
     last_s: float = 0.0
     entries: int = 0
-    _submitted: dict[str, int | None] = field(default_factory=dict)  # None for a gang that was found running
+    _submitted: dict[str, int | None] = field(default_factory=dict)  # None for a gang that was adopted while running.
     _started: dict[str, float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -80,7 +80,7 @@ class Survey:
         return self._submitted.pop(name, None), self._started.pop(name, None)
 
     def steps(self) -> Iterator[policy_trials.Step]:
-        """Yield what came from outside, whatever was decided; a log that still grows only as far as it was surveyed."""
+        """Yield the logged events that do not depend on scheduling decisions, up to the last surveyed entry."""
         for _, entry in zip(range(self.entries), self.log.entries(), strict=False):
             if entry.number not in self.left_out and not isinstance(entry.event, ANSWERS):
                 yield policy_trials.Step(entry.now, entry.number, entry.event, self.runs.get(entry.number))
@@ -89,11 +89,9 @@ class Survey:
 def compare(
     survey: Survey, change: policy_trials.Change, progress: Callable[[int, int], None] = lambda *_: None
 ) -> policy_trials.Comparison:
-    """Return what other policies would have changed until the end of a log.
+    """Replay a log under the original and the changed policies, and compare the outcomes.
 
-    Raises
-    ------
-    LogError
+    Raise `LogError` if the log cannot be read.
     """
     trial = policy_trials.Trial.of(survey.log.machine(), change, survey.pods)
     times = np.linspace(survey.last_s, survey.first_s, SAMPLES).tolist()

@@ -1,4 +1,4 @@
-"""Feeds the events of a decision log to today's machine, and reports where it decides otherwise."""
+"""Feeds a decision log's events to the current decision machine, and reports where its decisions differ."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -12,7 +12,10 @@ from scheduler.snapshot import snapshots, topologies
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """An event that was decided otherwise: both lines if the log is of this release, else both decisions in words."""
+    """An event that the replay decided differently from the log.
+
+    `written` and `decided` are raw lines if this release wrote the log, and otherwise summaries of the decisions.
+    """
 
     number: int
     written: str
@@ -21,16 +24,16 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """What a replay found.
+    """The result of replaying a decision log.
 
     Attributes
     ----------
     events, starts, refusals, evictions : int
-        As the log has them.
+        The counts recorded in the log.
     difference : Difference or None
-        The first one.
+        The first difference.
     differences : tuple of Difference
-        All of them. The replay of a log of this release stops at the first.
+        All differences. For a log of this release, the replay stops at the first.
     """
 
     term: str
@@ -43,12 +46,12 @@ class Replayed:
 
 
 def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _: None) -> Replayed:
-    """Repeat a log of this release to the byte, or compare the decisions in one of another release with today's.
+    """Replay a log, comparing its lines byte for byte if this release wrote it, and otherwise only its decisions.
 
     Parameters
     ----------
     term : str
-        Which log; the newest when empty.
+        The log to replay, by default the newest.
     step : callable
         Called with the number of every line.
 
@@ -74,7 +77,7 @@ def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _:
 
 
 def _decide(machine: decision_machine.Machine, entry: logs.Entry) -> bytes:
-    """Return the line that today's machine writes for an event."""
+    """Feed a logged event to the decision machine, and return the log line that results."""
     done = machine.handle(entry.event, entry.now)
     return lines.encode(entry.number, entry.now, entry.event, entry.fleet, done, machine)
 
@@ -87,7 +90,10 @@ def _repeat(machine: decision_machine.Machine, entry: logs.Entry) -> Difference 
 
 
 def _compare(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
-    """Compare all but `Wait`, which decides nothing: when and how a gang is told its reason differs between releases."""
+    """Replay one event, and return how its decisions differ from the log, or None.
+
+    `Wait` effects are ignored. They decide nothing, and their timing and wording differ between releases.
+    """
     written, decided = (
         [decision for decision in decisions if decision.kind is not effects.Wait]
         for decisions in (entry.decisions, logs.decisions(_decide(machine, entry)))
@@ -112,6 +118,6 @@ def _words(decision: logs.Decision, fleet: topologies.Topology) -> Iterator[str]
 
 
 def _pod(grant: snapshots.Grant, fleet: topologies.Topology) -> str:
-    """Return a pod's node and GPUs; the row of a node that the fleet does not have, which the check reports."""
+    """Format a grant as ``node[gpus]``. An unknown node, which `ledger.check` reports, appears as its row number."""
     node = fleet.nodes[grant.node].name if 0 <= grant.node < len(fleet.nodes) else f"#{grant.node}"
     return f"{node}[{','.join(map(str, grant.gpus))}]"
