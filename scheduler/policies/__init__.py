@@ -1,6 +1,6 @@
-"""Scoring policies as documents: the built-in ones beside this file, and those of users.
+"""Loads scoring policies, either the built-in YAML files in this package or a user's file.
 
-`load` takes either's name, so that a command line or a config names a policy in one way.
+`load` accepts both, so command lines and configuration files refer to policies in the same way.
 """
 
 from importlib import resources
@@ -15,11 +15,11 @@ PRESET = "preset:"
 
 
 class PolicyError(bad_input.BadInput):
-    """A policy document that was refused: file, line, field and remedy in one message."""
+    """A policy is missing or invalid. The message gives the file, line, field and remedy."""
 
 
 def names() -> list[str]:
-    """Return the names of the built-in policies, our own first."""
+    """Return the names of the built-in policies, the default first."""
     names = sorted(
         entry.name.removesuffix(".yaml") for entry in resources.files(__name__).iterdir() if _is_policy(entry.name)
     )
@@ -52,12 +52,12 @@ def load(name: str) -> scoring_policies.ScoringPolicy:
 
 
 def is_path(name: str) -> bool:
-    """Return whether a policy is named by its file: with a slash, or a ``.yaml`` or ``.yml`` ending."""
+    """Return whether a policy name is a file path: it contains a slash, or ends in ``.yaml`` or ``.yml``."""
     return "/" in name or name.endswith((".yaml", ".yml"))
 
 
 def text(name: str) -> str:
-    """Return the document of a built-in policy."""
+    """Return the YAML text of a built-in policy."""
     return resources.files(__name__).joinpath(f"{name}.yaml").read_text(encoding="utf-8")
 
 

@@ -12,10 +12,10 @@ PURPOSES: dict[Preset, str] = {
 }
 
 _GANGS = {"pressure": 500, "mixed": 500}
-"""Where the policy muster differs from the defaults of its rules."""
+"""The gang weights in which the built-in policy `muster` differs from the rule's defaults."""
 
 _FAST_PODS = {"bandwidth": 4000, "pressure": 5000}
-"""In the ratio of the default: with more bandwidth alone, standalone pods take the NVL72 trays that gangs need."""
+"""Both weights keep their default ratio. Raising only `bandwidth` sends standalone pods to NVL72 trays that gangs need."""
 
 SPECS: dict[Preset, dict[str, dict[str, Any]]] = {
     "default": {"gangs": {"weights": _GANGS}},
@@ -35,7 +35,7 @@ SPECS: dict[Preset, dict[str, dict[str, Any]]] = {
 
 
 def filled(preset: Preset, part: str, written: dict[str, Any]) -> dict[str, Any]:
-    """Return `pods` or `gangs` of a preset with what was written; another rule does not inherit the preset's weights."""
+    """Fill the weights omitted from a policy's `pods` or `gangs` section from a preset, unless it selects another rule."""
     base = SPECS[preset].get(part, {})
     rule = "rule" if part == "pods" else "domains"
     inherited = base.get("weights", {}) if written.get(rule) in (None, "opportunity-cost") else {}

@@ -1,4 +1,4 @@
-"""Scoring policies that are tried before they are applied."""
+"""Loads proposed scoring policies for a dry run, and overlays them on the policies in effect."""
 
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -13,24 +13,14 @@ from scheduler.policies.scoring_documents import Scoped
 
 
 def load(name: str) -> list[Scoped]:
-    """Return the policies of a file, or a built-in one as the policy of the cluster.
-
-    Raises
-    ------
-    PolicyError
-    """
+    """Load the policies in a file, or a built-in policy as the cluster's default. Raise `PolicyError` if invalid."""
     if not policies.is_path(name):
         return [Scoped(policies.load(name), cluster=True)]
     return checked(document.read_objects(Path(name), policies.PolicyError), name)
 
 
 def checked(sources: Iterable[document.Document], file: str) -> list[Scoped]:
-    """Return the policies of some documents, which must not contradict each other.
-
-    Raises
-    ------
-    PolicyError
-    """
+    """Parse ScoringPolicy documents. Raise `PolicyError` if there is none, one is invalid, or names or scopes clash."""
     read: dict[str, Scoped] = {}
     for source in sources:
         policy = scoring_documents.checked(source)
@@ -48,26 +38,26 @@ def checked(sources: Iterable[document.Document], file: str) -> list[Scoped]:
 
 
 def as_object(policy: Scoped) -> dict[str, Any]:
-    """Return a policy for ``kubectl apply``."""
+    """Return a policy and its scope as a manifest for ``kubectl apply``."""
     item = scoring_policies.plain(policy.policy)
     return item | {"spec": {"appliesTo": {"cluster": policy.cluster, "tenants": list(policy.tenants)}, **item["spec"]}}
 
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """Policies that replace those of the same names, and take over the cluster and the tenants that they apply to."""
+    """Proposed policies, which replace existing ones of the same name and take over the scopes in their `appliesTo`."""
 
     proposed: tuple[Scoped, ...]
 
     @classmethod
     def of(cls, proposed: Sequence[Scoped], existing: Container[str]) -> "Proposal":
-        """Take a single new policy that applies to nobody as one for the cluster, as ``--policy`` does."""
+        """Create a proposal. A single new policy without a scope applies to the cluster, as with ``--policy``."""
         if len(proposed) == 1 and not proposed[0].tenants and proposed[0].name not in existing:
             return cls((replace(proposed[0], cluster=True),))
         return cls(tuple(proposed))
 
     def over(self, in_force: scoring_policies.Assignment) -> scoring_policies.Assignment:
-        """Return who would get which policy."""
+        """Return the policy assignment that results from applying this proposal on top of `in_force`."""
         own = scoring_documents.assignment(self.proposed)
         replaced = any(in_force.named.get(name) == in_force.cluster for name in own.named)
         tenants = {tenant: name for tenant, name in in_force.tenants.items() if name not in own.named}
@@ -75,7 +65,7 @@ class Proposal:
         return scoring_policies.Assignment(cluster, in_force.named | own.named, tenants | own.tenants)
 
     def in_words(self) -> str:
-        """Say whom each policy is tried for."""
+        """Describe each proposed policy with its scope, such as "fast for tenant a"."""
         return "; ".join(f"{each.name} for {_scope(each)}" for each in self.proposed)
 
 

@@ -1,4 +1,4 @@
-"""``Quotas``: the GPUs of each tenant, as one document for the live scheduler and for replays."""
+"""Parses the ``Quotas`` document, which gives each tenant's GPU quota to the live scheduler and to replays."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Count = Annotated[int, pydantic.Field(ge=0, le=10_000_000, strict=True)]
 
 
 class QuotaError(bad_input.BadInput):
-    """Input that is no valid Quotas document."""
+    """The input is not a valid Quotas document."""
 
 
 class _Frozen(pydantic.BaseModel):
@@ -22,7 +22,7 @@ class _Frozen(pydantic.BaseModel):
 
 
 class Tenant(_Frozen):
-    """GPUs that a tenant always gets back, and GPUs that it may borrow beyond them."""
+    """A tenant's guaranteed GPUs (`nominal`), and how many more it may borrow."""
 
     name: Annotated[str, pydantic.Field(min_length=1)]
     nominal: Count
@@ -30,7 +30,7 @@ class Tenant(_Frozen):
 
 
 class QuotaSpec(_Frozen):
-    """Quotas; a tenant that is not named waits for ever."""
+    """The quotas of all tenants. Gangs of an unlisted tenant never start."""
 
     tenants: Annotated[list[Tenant], pydantic.Field(min_length=1)]
 
@@ -55,7 +55,7 @@ def read(path: Path, error: type[bad_input.BadInput] = QuotaError) -> tuple[queu
 
 
 def checked(source: document.Document) -> tuple[queue_config.Quota, ...]:
-    """Return the quotas of a document, or raise its error."""
+    """Validate a Quotas document and return its quotas. Raise `BadInput` if it is invalid or lists a tenant twice."""
     tenants = source.check(Quotas).spec.tenants
     seen: set[str] = set()
     for row, tenant in enumerate(tenants):

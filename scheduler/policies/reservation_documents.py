@@ -1,4 +1,4 @@
-"""``Reservation``: nodes for maintenance or for a tenant at a time, for the live scheduler and for replays."""
+"""Parses ``Reservation`` documents, which reserve nodes for a tenant or for maintenance during a time window."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ TIME = re.compile(
     r"(\d{4})-(\d\d?)-(\d\d?)(?:[Tt ] *(\d\d?):(\d\d)(?::(\d\d)(?:\.\d*)?)? *(?:(Z|z|UTC)|([-+])(\d\d?):?(\d\d)?)?)?",
     re.ASCII,
 )
-"""RFC 3339 and YAML's timestamps, also without seconds, zone or time of day."""
+"""Matches RFC 3339 and YAML timestamps. The seconds, the zone and the time of day are optional."""
 
 REMEDY = "write it as 2027-01-05T08:00:00Z, or as 2027-01-05 08:00 with spec.timeZone"
 
 
 def _as_text(value: object) -> object:
-    """YAML makes a date of a time without quotes, and a number of a duration without unit."""
+    """Convert a date or an integer back to a string. YAML parses unquoted times and unitless durations as those types."""
     return value.isoformat() if isinstance(value, datetime.date) else str(value) if type(value) is int else value
 
 
@@ -105,12 +105,7 @@ def read(path: Path, error: type[bad_input.BadInput]) -> tuple[advance_reservati
 
 
 def checked(source: document.Document) -> advance_reservations.AdvanceReservation:
-    """Return the reservation of a document.
-
-    Raises
-    ------
-    BadInput
-    """
+    """Validate a Reservation document and convert it to an `AdvanceReservation`, or raise `BadInput`."""
     whole = source.check(_Reservation)
     spec = whole.spec
     if spec.maintenance == bool(spec.tenant):

@@ -1,4 +1,4 @@
-"""``ScoringPolicy`` as people write it: a preset with changes, and whom it applies to."""
+"""Parses ``ScoringPolicy`` documents as users write them: an optional preset, overrides, and a scope."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -56,7 +56,7 @@ class _Document(pydantic.BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class Scoped:
-    """A policy, and who gets it without naming it."""
+    """A scoring policy with its scope: whether it is the cluster's default, and the tenants whose default it is."""
 
     policy: scoring_policies.ScoringPolicy
     cluster: bool = False
@@ -68,12 +68,7 @@ class Scoped:
 
 
 def checked(source: document.Document) -> Scoped:
-    """Return the policy of a document.
-
-    Raises
-    ------
-    BadInput
-    """
+    """Validate a ScoringPolicy document, apply its preset, and return it with its scope, or raise `BadInput`."""
     source = document.as_written(source)
     written = source.check(_Document)
     if (preset := written.spec.preset) is not None:
@@ -106,7 +101,10 @@ def check_scope(policy: Scoped, others: Iterable[Scoped], error: type[bad_input.
 
 
 def assignment(objects: Iterable[Scoped], file: Scoped | None = None) -> scoring_policies.Assignment:
-    """Return who gets which policy. That of ``--policy`` is for the cluster, unless an object is."""
+    """Build the assignment of policies to the cluster and to tenants.
+
+    `file`, the policy from ``--policy``, is the cluster's default unless one of `objects` applies to the cluster.
+    """
     by_name = sorted(objects, key=lambda each: each.name)
     cluster = next((each for each in by_name if each.cluster), file)
     return scoring_policies.Assignment(

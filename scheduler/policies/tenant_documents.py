@@ -1,4 +1,4 @@
-"""``Tenant``: a node in the tree of tenants, as one document for the live scheduler and for replays."""
+"""Parses ``Tenant`` documents, each a node in the tree of tenants, for the live scheduler and for replays."""
 
 import re
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ MOST_GPUS = 10_000_000
 PERCENT = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,4})?) ?%", re.ASCII)
 
 NAME = r"^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$"
-"""That of a label's value, by which pods name their tenant."""
+"""A tenant's name must be a valid label value, because pods select their tenant by a label."""
 
 Amount = Annotated[int, pydantic.Field(strict=True)] | Annotated[str, pydantic.Field(strict=True)]
 Weight = Annotated[float, pydantic.Field(ge=0.001, le=1_000_000, strict=True)]
@@ -112,12 +112,7 @@ class _Document(pydantic.BaseModel):
 
 
 def checked(source: document.Document) -> specs.Tenant:
-    """Return the tenant of a document.
-
-    Raises
-    ------
-    BadInput
-    """
+    """Validate a Tenant document and convert it to a `specs.Tenant`, or raise `BadInput`."""
     written = document.as_written(source).check(_Document)
     name, spec = written.metadata.name, written.spec or Spec()
     if not re.fullmatch(NAME, name):
