@@ -230,7 +230,7 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 access.decision,
                 offering,
             )
-            # As the kubelet would stop it: claims under way end, and the pod's next container opens the library anew.
+            # Stop as the kubelet would: claims in progress finish, and the restarted container reopens the library.
             watching.add_end_listener(lambda: signal.raise_signal(signal.SIGTERM))
             await serve(config, api, node, metrics.started)
             if watching.ended:

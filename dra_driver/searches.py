@@ -33,7 +33,7 @@ def look_at(place: str) -> None:
 
 
 def kept(search: Callable[P, T]) -> Callable[P, T]:
-    """Let a function look anew only where something has changed in a place that it noted; its arguments are a key."""
+    """Cache a search by its arguments, and repeat it only when a path that it recorded has changed."""
     results: dict[Hashable, tuple[T, dict[str, State | None]]] = {}
 
     @functools.wraps(search)

@@ -12,7 +12,7 @@ Item = TypeVar("Item")
 
 
 class Rank(IntEnum):
-    """What goes first among things that happen at the same moment: room appears before it is asked for."""
+    """The order of simultaneous events: capacity is freed before it is requested."""
 
     FINISH = 0
     REPAIR = 1

@@ -36,7 +36,7 @@ TITLE = "Muster demonstration"
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Demo:
-    """Fleet and policies; the workload is drawn anew for every seed."""
+    """Fleet and policies; the workload is drawn again for every seed."""
 
     fleet: fabrics.Fabric
     policies: tuple[scoring_policies.ScoringPolicy, ...]

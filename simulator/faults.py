@@ -16,7 +16,7 @@ class Maintenance:
     Attributes
     ----------
     notice_s : float
-        For so long before the start nothing new is placed there; what still runs at the start is evicted.
+        The domain is unschedulable for this long before the start. Jobs still running at the start are evicted.
     """
 
     domain: str

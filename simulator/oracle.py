@@ -1,4 +1,4 @@
-"""Exact answers for small instances, by integer programming: the judge of the engine in tests.
+"""Exact answers for small instances, by integer programming: the reference for the engine in tests.
 
 This is a second, independent statement of what a placement is. It shares no code with the engine: it reads the
 occupancy and writes constraints. Partitions (MIG), NICs and other accelerators are outside its model.

@@ -405,7 +405,7 @@ class Replay:
         self._repairs += happening.repair
 
     def _handle(self, event: events.Event) -> None:
-        """Let the machine decide; then look at the fleet where that is due."""
+        """Pass an event to the decision machine, then sample the cluster if the sampling interval has passed."""
         self._decide(event)
         self._sample_if_due()
 

@@ -25,7 +25,7 @@ class _Frozen(pydantic.BaseModel):
 
 
 class Window(_Frozen):
-    """A domain or node that is out of service for a time, and takes nothing new from `notice_s` before."""
+    """A domain or node that is out of service for a time, and unschedulable from `notice_s` before."""
 
     domain: str
     start_s: Seconds

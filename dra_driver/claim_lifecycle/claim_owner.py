@@ -300,7 +300,7 @@ class ClaimOwner:
             entry = parts.store.read().claims[uid]
             machine = parts.machine.current()
             if preparation.is_replaced(entry, machine):
-                return None  # the kubelet asks again for pods that start anew, and the claim itself is needed then
+                return None  # The kubelet calls again for pods that restart, and the claim itself is needed then.
             preparation.refuse_missing(entry, machine)
             async with parts.locks.devices(entry.locks):
                 return await self._bring_about(entry, machine)

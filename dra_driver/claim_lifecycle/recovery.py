@@ -120,7 +120,7 @@ class Recovery:
         files = self.state.parts.container.files
         toolkit = await self.state.in_thread(lambda: (files.hook_program(), files.known_hooks()))
         stands_by = bool(checkpoint.claims) and (await self.state.parts.decision()).stands_by
-        # With a program that is gone no container starts anew.
+        # No container can restart while it refers to a toolkit program that is gone.
         if self._left is None or toolkit != self._toolkit or (self._stood_by and not stands_by):
             self._left = set(checkpoint.claims)
         self._toolkit, self._stood_by = toolkit, stands_by

@@ -126,7 +126,7 @@ class ResourceClaim:
     configs : tuple of Opaque
         Those of classes first, then those of the claim; later ones win.
     place : Place or None
-        None for a lone pod, and for a claim that no gang planner allocated.
+        None for a standalone pod, and for a claim that no gang planner allocated.
     pods : tuple of str or None
         Names of the pods that use it now; None if something else than a pod may use it.
     """

@@ -24,7 +24,7 @@ from dra_driver.claims import prepared_claims
 from scheduler.common import files
 
 VERSION = 1
-MAX_BYTES = 16 * 1024 * 1024  # a node has room for some hundred claims of a few kilobytes
+MAX_BYTES = 16 * 1024 * 1024  # a node holds a few hundred claims of a few kilobytes
 ABANDONED_S = 60.0
 
 _INSTANCE = secrets.token_hex(4)  # two instances in two pods may have one process id

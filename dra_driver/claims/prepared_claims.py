@@ -1,6 +1,6 @@
 """What is prepared on this node, as values: the contents of the checkpoint.
 
-Device nodes and other facts of the moment are not recorded; they are derived anew whenever a CDI file is written,
+Device nodes and other facts of the moment are not recorded; they are derived again whenever a CDI file is written,
 because minor numbers may change with a reset or a boot.
 """
 

@@ -113,7 +113,7 @@ async def tried(settings: Settings) -> list[trials.Trial]:
 
 
 async def _restarted(settings: Settings, bench: behaviours.Bench) -> None:
-    """Restart the driver, and connect to it anew."""
+    """Restart the driver and reconnect to it."""
     child = await asyncio.create_subprocess_shell(settings.restart)
     if await child.wait():
         raise behaviours.NotTried(f"the command to restart the driver ended with {child.returncode}")

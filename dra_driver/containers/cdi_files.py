@@ -76,7 +76,7 @@ def render(
 
 
 def _device(name: str, changes: container_edits.Edits) -> dict[str, Any]:
-    # A device without any edit is not valid, so one that needs none gets a variable that says nothing new.
+    # A device without any edit is not valid, so one that needs none gets a variable that has no effect.
     return {"name": name, "containerEdits": changes.to_dict() or {"env": ["NVIDIA_VISIBLE_DEVICES=void"]}}
 
 

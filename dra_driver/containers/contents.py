@@ -1,4 +1,4 @@
-"""What the containers of a prepared claim get: derived anew each time from the record and the node as it is now."""
+"""The container edits of a prepared claim, derived each time from its record and the node's current state."""
 
 from __future__ import annotations
 

@@ -275,7 +275,7 @@ def _newer_hooks(program: str, changed_ns: int) -> frozenset[str]:
 
 
 def _is_usable(node: str, majors: Iterable[tuple[int, str]]) -> bool:
-    """Return whether a node is there, with the major number of its kernel module, which may have been loaded anew."""
+    """Return whether a device node exists with the major number of its kernel module, which may have been reloaded."""
     modules = ("nvidia-uvm",) if "/nvidia-uvm" in node else ("nvidia", "nvidia-frontend")
     try:
         status = os.stat(node)

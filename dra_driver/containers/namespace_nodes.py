@@ -30,7 +30,7 @@ def provide(files: host_files.HostFiles, nodes: Iterable[container_edits.DeviceN
             continue
         try:
             place.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-            place.unlink(missing_ok=True)  # of a module that was loaded anew, with other numbers
+            place.unlink(missing_ok=True)  # stale: the module was reloaded with other device numbers
             os.mknod(place, stat.S_IFCHR | FOR_ALL, os.makedev(*numbers))
             place.chmod(FOR_ALL)  # whatever the umask is
         except OSError as error:

@@ -70,7 +70,7 @@ class MigRecords:
         return recorded
 
     def remove_earlier_boots(self) -> None:
-        """Delete the records that count no more."""
+        """Delete the records of earlier boots."""
         for folder in self._folder.parent.glob("boot-*"):
             if folder != self._folder:
                 shutil.rmtree(folder, ignore_errors=True)

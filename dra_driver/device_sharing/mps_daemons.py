@@ -1,9 +1,9 @@
 """MPS control daemons: started or taken over, supervised, given their settings, and ended.
 
-A daemon is a unit of the host's systemd, so that it outlives the driver's container: with it, all processes that compute
-through it would fail. The instance of the driver that needs a daemon takes over one that answers on its pipes, so that an
-upgrade starts no second one. On a host without systemd a daemon ends with the container that started it; then the instance
-that supervises it starts it anew, and pods have to start their processes again.
+A daemon is a unit of the host's systemd, so that it outlives the driver's container: with it, all processes that
+compute through it would fail. The instance of the driver that needs a daemon takes over one that answers on its pipes,
+so that an upgrade starts no second one. On a host without systemd a daemon ends with the container that started it;
+then the instance that supervises it restarts it, and pods have to start their processes again.
 """
 
 from __future__ import annotations
@@ -345,7 +345,7 @@ class Daemon:
                 raise SharingError(f"{self.programs.now().mps_control}: the daemon {self.name} does not quit") from None
 
     async def _is_gone(self) -> bool:
-        """Return whether a daemon that was killed answers no more; on a busy machine it takes a moment to end."""
+        """Return whether a daemon that was killed has stopped answering; on a busy machine it takes a moment to end."""
         for _ in range(LOOKS):
             if not await self._answers():
                 return True

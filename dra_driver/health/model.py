@@ -1,10 +1,11 @@
 """What is wrong with each GPU, from events and readings: pure, the time is passed in.
 
-A reading replaces what the one before it said, so a state that ends clears its fault. What a reading shows is a fault where
-it is worse than what this GPU had earlier in this boot, or than what other GPUs of the node have. It ends with a reading that
-says so: a GPU may have a fact no more, as that of remapped rows while it has MIG instances.
+A reading replaces what the one before it said, so a state that ends clears its fault. What a reading shows is a fault
+where it is worse than what this GPU had earlier in this boot, or than what other GPUs of the node have. It ends with a
+reading that says so: a GPU may stop reporting a value, such as remapped rows while it has MIG instances.
 
-Faults that only an event shows last until the GPU was reset (`reset`) or an operator says so (`cleared`), XIDs of programs until
+Faults that only an event shows last until the GPU was reset (`reset`) or an operator says so (`cleared`), XIDs of
+programs until
 `FADE_S` later. A reset is over where a lost GPU answers again, or where the GPU no longer asks for one.
 """
 

@@ -115,7 +115,7 @@ class HealthWatcher:
         self._cleared.append(cleared)
 
     def update_devices(self, machine: nodes.NodeTopology) -> None:
-        """Take over another list of devices; listeners are notified with the next poll. A GPU that is in it no more is lost."""
+        """Take over another list of devices; listeners are notified with the next poll. A GPU missing from the list is lost."""
         here = {gpu.uuid for gpu in machine.gpus}
         before = self.gone | {gpu.uuid: gpu for gpu in self._machine.gpus}
         self.gone = {uuid: gpu for uuid, gpu in before.items() if uuid not in here}

@@ -1,7 +1,7 @@
 """The health of our devices as a stream for the kubelet, in both versions of the service.
 
-Every message is the complete list. It is sent again before the kubelet's patience ends, also when nothing changed: a
-driver that hangs is so seen as devices of unknown health.
+Every message is the complete list. It is sent again before the kubelet's timeout, also when nothing changed: a driver
+that hangs is so seen as devices of unknown health.
 """
 
 from __future__ import annotations

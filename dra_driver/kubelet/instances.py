@@ -129,7 +129,7 @@ class DriverInstance:
             raise OSError(f"{self._own.plugin}, {self._own.registration}: {error}") from error
 
     async def _listen_again(self) -> None:
-        """Make sockets anew that were removed: without them the kubelet forgets the driver, or can't reach it."""
+        """Recreate sockets that were removed: without them the kubelet forgets the driver, or can't reach it."""
         async with self._changing:
             if self._leaving or (self._own.plugin.exists() and self._own.registration.exists()):
                 return

@@ -1,7 +1,7 @@
-"""The kubelet's calls: batches of claims, each with its own answer, within the kubelet's patience.
+"""The kubelet's calls: batches of claims, each with its own answer, within the kubelet's timeout.
 
-A call fails as a whole only when nothing can be said. Work that is not done at the deadline goes on, and the kubelet's
-next call waits for the same work instead of starting it again.
+A call fails as a whole only when no claim can be answered. Work that is not done at the deadline goes on, and the
+kubelet's next call waits for the same work instead of starting it again.
 """
 
 from __future__ import annotations

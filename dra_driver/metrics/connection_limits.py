@@ -35,7 +35,7 @@ class LimitedConnection(asyncio.Protocol):
         self._transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Make room for the connection, and wait for a request."""
+        """Accept the connection, drop one if there are too many, and wait for a request."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
         self.address = (transport.get_extra_info("peername") or ("",))[0]

@@ -35,7 +35,7 @@ UNAVAILABLE = (
 """The product, the branch of the GPU driver or the user has no such fact: that is no failure."""
 
 LOST = (pynvml.NVML_ERROR_GPU_IS_LOST, pynvml.NVML_ERROR_NOT_FOUND)
-"""Of a lookup. The second after the driver was loaded anew without the GPU."""
+"""Lookup errors that mean a lost GPU. The second occurs after the GPU driver was reloaded without the GPU."""
 
 IN_USE = (
     "; `lsof /dev/nvidia*` on the node names the programs that hold it, which may be a monitor such as dcgm-exporter"

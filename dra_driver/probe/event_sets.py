@@ -1,4 +1,4 @@
-"""Events of GPUs through the library: one set for all of them, made anew where other GPUs are there or calls fail."""
+"""GPU events from NVML: one event set for all GPUs, recreated when the GPUs change or calls fail."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class EventSet:
         _free(old)
 
     def _renewed(self) -> list[probes.Event]:
-        """Make the set where there is none or another one is due; return what the one before it still had."""
+        """Create or replace the event set if needed, and return the events left in the previous set."""
         if not self._renew:
             return []
         old, known, self._renew = self._set, dict(self._uuids), False

@@ -215,7 +215,7 @@ class NvmlProbe:
                 if error.value != pynvml.NVML_ERROR_INVALID_ARGUMENT:  # there are fewer GPUs now
                     raise
         silent = []
-        for other in range(self._count(UNCOUNTED_S)):  # the GPU driver was loaded anew, and counts otherwise
+        for other in range(self._count(UNCOUNTED_S)):  # the GPU driver was reloaded and numbers the GPUs differently
             try:
                 handle = pynvml.nvmlDeviceGetHandleByIndex(other)
                 if calls.text(pynvml.nvmlDeviceGetUUID(handle)) == gpu_uuid:

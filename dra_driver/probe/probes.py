@@ -278,7 +278,7 @@ class Probe(mig_hardware.Hardware, Protocol):
 
 @runtime_checkable
 class Remembering(Protocol):
-    """Hardware whose parts are judged beside each other."""
+    """Hardware whose devices are evaluated by comparison with each other."""
 
     def remember(self, bus_ids: Collection[str]) -> None:
         """Take over the PCI addresses of the GPUs that the node has, whether they answer or not."""

@@ -32,7 +32,7 @@ NVIDIA's guide to GPU memory errors has the table; GPUs with GDDR memory remap r
 
 
 def take(answers: calls.Answers, uuid: str) -> probes.Reading:
-    """Return everything that the GPU itself has; its NVLinks are judged beside those of other GPUs."""
+    """Return the GPU's own readings. Its NVLinks are evaluated by comparison with those of other GPUs."""
     ask = answers.ask
     remap = ask("nvmlDeviceGetRemappedRows") or (None,) * 4
     retired = ask("nvmlDeviceGetRetiredPagesPendingStatus")

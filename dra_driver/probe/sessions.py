@@ -1,13 +1,15 @@
 """The session with the library, and how long it holds a GPU.
 
-As nvml.h documents it, the start of a session attaches no GPU. The first lookup of a GPU's handle does, and the GPU stays
-attached until the process has shut down as many sessions as it started. An attached GPU is in use: it cannot be reset, and a
+As nvml.h documents it, the start of a session attaches no GPU. The first lookup of a GPU's handle does, and the GPU
+stays
+attached until the process has shut down as many sessions as it started. An attached GPU is in use: it cannot be reset,
+and a
 change of its MIG mode stays pending. Events reach only a set that lives in an open session.
 
-The driver therefore keeps a session for its events. Where an administrator needs a GPU, a process of its own keeps the session
-with the other GPUs (`event_processes`), and this one has a session during its calls alone. To do without a lasting session was
-rejected: where no persistence daemon runs, the GPU driver would start each GPU anew every time, which takes seconds, and the
-XIDs between two readings would be lost.
+The driver therefore keeps a session for its events. Where an administrator needs a GPU, a process of its own keeps the
+session with the other GPUs (`event_processes`), and this one has a session during its calls alone. To do without a
+lasting session was rejected: where no persistence daemon runs, the GPU driver would reinitialize each GPU every time,
+which takes seconds, and the XIDs between two readings would be lost.
 """
 
 from __future__ import annotations

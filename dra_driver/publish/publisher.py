@@ -164,7 +164,7 @@ class Publisher:
         self.stats.seconds = time.monotonic() - began
 
     async def _publish_once(self, wanted: NodeState) -> bool:
-        """Write what differs; return whether fields were dropped, so that another layout is due."""
+        """Write what differs; return whether fields were dropped, so that another layout is needed."""
         if wanted.withdrawn:
             await self._withdraw()
             return False

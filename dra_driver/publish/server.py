@@ -64,7 +64,7 @@ async def ask(api: client.Client, driver: str, node_name: str, lists: bool = Fal
 
 
 async def owner(api: client.Client, node_name: str) -> dict[str, Any]:
-    """Return the owner of new slices. A node that was made anew has another UID, and slices of a dead owner are deleted."""
+    """Return the owner of new slices. A recreated node has another UID, and slices of a dead owner are deleted."""
     try:
         node = await api.get(paths.of("v1", "nodes", name=node_name))
     except errors.NotFound as error:

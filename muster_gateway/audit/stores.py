@@ -1,6 +1,7 @@
 """The copy of a log in a bucket: files that never change are copied once, the checkpoint last.
 
-Each log has a folder of its own below the prefix, so that replicas, and a log that began anew on an empty disk, don't meet.
+Each log has a folder of its own below the prefix, so that replicas, and a log that restarted on an empty disk, don't
+collide.
 """
 
 from __future__ import annotations

@@ -131,7 +131,7 @@ class GatewayConnection(connection_limits.BoundedProtocol):
         super().on_message_complete()
 
     def shutdown(self) -> None:
-        """Close the connection, after the answer that is due."""
+        """Close the connection after any response in progress."""
         if self._is_deciding:
             self._is_last = True
         else:

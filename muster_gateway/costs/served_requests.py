@@ -27,7 +27,7 @@ RECORD_S = 0.1
 """No answer waits for these records, so they go to the disk with a decision's if one comes in this time."""
 
 TOGETHER = 200
-"""Uses in one datagram; it has room for some thousand."""
+"""Usage records per datagram, which could hold a few thousand."""
 
 MOST = 100_000
 """Uses that wait for the keeper while it is away."""

@@ -182,7 +182,7 @@ class PoolWatches:
         now = time.time()
         if isinstance(event, watch.Interrupted):
             mirror.stale_since = mirror.stale_since or now
-            if event.wait_s and not mirror.is_reported:  # a watch that only stalled is begun anew at once
+            if event.wait_s and not mirror.is_reported:  # a watch that only stalled is restarted at once
                 mirror.is_reported = True
                 log.warning("a watch is interrupted", kind=mirror.kind.plural, cause=event.cause)
             mirror.is_settled = mirror.is_settled or not mirror.is_needed

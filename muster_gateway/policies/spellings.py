@@ -28,7 +28,7 @@ def host(text: str) -> str:
 
 
 def read(path: str) -> tuple[str, str]:
-    """Return a path as rules read it, and why it is not to be judged by its text, "" where it is.
+    """Return a path as rules read it, and the reason why matching its text is unsafe, or "" if it is safe.
 
     Examples
     --------
@@ -53,7 +53,7 @@ def _sign(code: re.Match[str]) -> str:
 
 
 def doubt(path: str) -> str:
-    """Return why a path is not to be judged by its text, "" where it is.
+    """Return why it is unsafe to match a path by its text, or "" if it is safe.
 
     Examples
     --------

@@ -28,7 +28,7 @@ Owner = tuple[Kind, str]
 Publish = Callable[[Mapping[str, Any]], None]
 
 Answer = tuple[Mapping[str, Any], float]
-"""What a source said, as it is published, and for how many seconds it is asked no more."""
+"""A source's response in its published form, and the seconds until the source is queried again."""
 
 
 @dataclass(slots=True, eq=False)

@@ -1,4 +1,4 @@
-"""The bundle of a trust domain from a SPIFFE Workload API, anew each time that the API rotates it."""
+"""The bundle of a trust domain from a SPIFFE Workload API, updated each time that the API rotates it."""
 
 from __future__ import annotations
 

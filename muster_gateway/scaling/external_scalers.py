@@ -47,11 +47,11 @@ class ExternalScaler(external_scaler_pb2_grpc.ExternalScalerServicer):
     async def StreamIsActive(  # noqa: N802
         self, request: external_scaler_pb2.ScaledObjectRef, context: Context
     ) -> AsyncIterator[external_scaler_pb2.IsActiveResponse]:
-        """Yield whenever the load begins or ceases to call for replicas for which there is room.
+        """Yield whenever the load begins or ceases to call for replicas for which there is capacity.
 
-        KEDA starts a replica at once for each yes, whatever its formula makes of the load. So a workload that does not say
-        what its load calls for is never called active here. While the scheduler does not answer, nothing is said: KEDA would
-        wait for longer and longer before it listens again.
+        KEDA starts a replica at once for each yes, whatever its formula makes of the load. So a workload that does not
+        say what its load calls for is never called active here. While the scheduler does not answer, nothing is sent:
+        KEDA would wait for longer and longer before it listens again.
         """
         said: bool | None = None
         while True:

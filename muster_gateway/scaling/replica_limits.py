@@ -1,4 +1,4 @@
-"""How many replicas an autoscaler should ask for: what the load calls for, as far as there is room."""
+"""How many replicas an autoscaler should request: as many as the load needs, limited by capacity."""
 
 import asyncio
 import time
@@ -10,7 +10,7 @@ from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client
 
 KEPT_S = 5.0
-"""An answer holds so long: an autoscaler asks the same several times in a row."""
+"""How long an answer is cached. An autoscaler repeats the same query several times in a row."""
 
 TOKEN_S = scheduler_client.TOKEN_S / 2
 """A token for the scheduler's answers is used so long: this program runs for longer than any holds."""
@@ -21,14 +21,14 @@ MOST = 1000
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """An answer.
+    """The replica limit of a workload.
 
     Attributes
     ----------
     replicas : int
-        To ask for: never more than `room`.
+        The number to request: never more than `room`.
     room : int
-        Replicas that run, and those for which there has been room for a while.
+        Replicas that run, and those for which there has been capacity for a while.
     wanted : int or None
         What the load calls for, None where the workload does not say.
     """
@@ -61,7 +61,7 @@ class ReplicaLimits:
     _renew_at: float = 0.0
 
     async def of(self, asked: scaled_workloads.Reference) -> Limit:
-        """Return for how many replicas of a workload there is room, and how many to ask for.
+        """Return how many replicas of a workload fit, and how many to request.
 
         Raises
         ------

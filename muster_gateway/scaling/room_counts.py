@@ -1,7 +1,7 @@
-"""For how many replicas of a workload there is room: those that run, and those that could start as whole gangs.
+"""How many replicas of a workload fit: the running replicas, plus those that could start as whole gangs.
 
-An autoscaler that asks for more gets pods that wait. One that follows each free device up and down starts replicas which others
-need the room for a moment later. So room counts only once it has lasted.
+An autoscaler that requests more gets pending pods. One that follows every free device starts replicas on capacity that
+other workloads need a moment later. So capacity counts only after it has been free for a while.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ with lazy_imports.deferred():
     from scheduler.common import scheduler_client
 
 STEADY_S = 60.0
-"""For how long there has to be room before it counts."""
+"""How long capacity must be free before it counts."""
 
 MOST = 100
-"""Replicas more than run that are counted."""
+"""The maximum number of replicas counted beyond the running ones."""
 
 HELD = ("Reserved", "Allocating", "Running")
 """States of gangs that have their devices, in the order in which a gang comes to them: read so, none is missed."""
@@ -42,19 +42,19 @@ class Count:
 
     @property
     def room(self) -> int:
-        """Return for how many there is room."""
+        """Return how many replicas fit, including the running ones."""
         return self.running + self.startable
 
 
 @dataclass(slots=True, eq=False)
 class SteadyRoom:
-    """The room for one workload in the latest past."""
+    """The recent history of how many replicas of one workload fit."""
 
     steady_s: float = STEADY_S
     _counts: deque[tuple[float, int]] = field(default_factory=deque)
 
     def after(self, count: Count, now: float) -> int:
-        """Return for how many replicas there has been room all the time; what runs always counts.
+        """Record a count, and return how many replicas fitted throughout `steady_s`. Running replicas always count.
 
         >>> steady = SteadyRoom(60)
         >>> [steady.after(Count(2, startable), now) for now, startable in ((0, 1), (30, 4), (70, 4), (95, 4), (96, 0))]

@@ -1,6 +1,6 @@
 """A worker's knowledge, renewed by what the keeper publishes.
 
-Keys and endpoints are read with the policy's help. So a new policy makes both anew.
+Keys and endpoints are read with the policy's help. So a new policy rebuilds both.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ from scheduler.common.telemetry import logs
 REFRESH_S = 0.1
 GRACE_S = 5.0
 HEADERS_BYTES = 1 << 20
-"""Room for all that a check has beside the body."""
+"""The size allowance for everything in a check request other than the body."""
 
 KNOWN_S = 10.0
 """A worker is ready when it knows endpoints and keys, or after this: some requests need none."""

@@ -248,7 +248,7 @@ class Inputs:
     def trace(self, seed: int) -> jobs.Trace:
         """Return the trace: the one that was read, or the one that a workload draws from this seed.
 
-        With `redrawn` every seed but 0 draws the weeks of the trace anew.
+        With `redrawn` every seed but 0 resamples the weeks of the trace.
         """
         if self.read is not None:
             return demands.resampled(self.read, seed) if self.redrawn else self.read

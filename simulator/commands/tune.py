@@ -1,4 +1,4 @@
-"""``muster-sim tune``: the queue rule, patience and policy weights that suit a trace."""
+"""``muster-sim tune``: the queue rule, starvation timeout and policy weights that suit a trace."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ UNKNOWN_RUN_S = 3600.0
 """The run time of a job that never started, if no job has ended either."""
 
 NO_LOST_WORK = faults.Faults(checkpoint_s=1.0)
-"""A job that has to leave a node continues on another one: it is there only because the replay chose that node."""
+"""A job evicted from a node loses no work, because it was only there by the replay's choice."""
 
 Progress = Callable[[int, int], None]
 """Takes the jobs that are done, and all jobs."""

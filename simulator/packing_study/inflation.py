@@ -102,7 +102,7 @@ class Run:
 
 
 def workload(trace: jobs.Trace) -> Workload:
-    """Make a workload of a trace of lone pods, ordered by name as the study does.
+    """Make a workload of a trace of standalone pods, ordered by name as the study does.
 
     Raises
     ------

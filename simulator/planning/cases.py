@@ -54,7 +54,7 @@ class Case:
     knows_mix: bool = True
 
     def demand(self, seed: int) -> jobs.Trace:
-        """Return the jobs of a seed: as recorded for seed 0, else weeks drawn anew."""
+        """Return the jobs of a seed: as recorded for seed 0, else with resampled weeks."""
         return demands.scaled(demands.resampled(self.trace, seed), self.load, seed)
 
 

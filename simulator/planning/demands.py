@@ -1,4 +1,4 @@
-"""Demand as it might have been: weeks of a trace drawn anew, and more or fewer jobs at the same hours."""
+"""Variations of a trace: resampled weeks, and more or fewer jobs at the same hours."""
 
 import datetime
 import hashlib
@@ -12,10 +12,10 @@ DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S
 
 LEAST_BLOCKS = 2
-"""Fewer weeks, or days, can't be drawn anew."""
+"""The minimum number of weeks, or days, for resampling."""
 
 JITTER_S = 1800.0
-"""Added jobs come so much earlier or later than those that they are like."""
+"""An added job arrives up to this much earlier or later than the job that it copies."""
 
 NOTICEABLE, THIN = 0.05, 0.5
 """A lead-in takes at least this share of a trace's time, and has at most this share of its mean rate of jobs."""

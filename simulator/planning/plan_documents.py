@@ -37,11 +37,11 @@ class Settings(_Frozen):
     add : mapping of str to int
         Machines beside those of the fleet.
     load : float
-        So many times as many jobs.
+        The factor on the number of jobs.
     least_bandwidth : int
         Percent of its best bandwidth below which a gang waits for a better place.
     patience_s : float
-        After so long a waiting gang is overtaken no more.
+        The wait after which a gang is past its starvation deadline.
     """
 
     fleet: str | None = None

@@ -25,7 +25,7 @@ CHANGES = {
     "wait, p90": "nine of ten jobs wait {} at most",
     "wait, p50": "half of the jobs wait {} at most",
 }
-"""What a case is judged by: the first of these figures that is not today's."""
+"""A case is evaluated by the first of these figures that differs from the baseline."""
 
 MONTH_H = 730.0
 

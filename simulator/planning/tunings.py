@@ -1,4 +1,4 @@
-"""Queue rule, patience and policy weights for a trace: searched on its first weeks, judged on the later ones."""
+"""Tunes queue rule, starvation timeout and policy weights on a trace's first weeks, and validates on the rest."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -13,14 +13,14 @@ from simulator.report import figures, units
 from simulator.trace import jobs
 
 LEAST_BLOCKS = 4
-"""Two weeks, or days, to search on and two to judge by."""
+"""Two weeks, or days, to search on and two to validate on."""
 
 PATIENCES_S = (0.0, 1800.0, 3600.0, 6 * 3600.0, 86_400.0)
 LEAST_BANDWIDTHS = (0, 50, 80)
 FACTORS = (0.5, 2.0)
 
 POD_WEIGHTS = ("bandwidth", "fragmentation", "pressure", "value")
-"""Weights of lone pods that are tried; the others matter less."""
+"""Weights of standalone pods that are tried; the others matter less."""
 
 NEED_EXPECTED_PODS = {("pods", "fragmentation"), ("gangs", "pressure")}
 
@@ -80,7 +80,7 @@ class TooShortError(ValueError):
 
 
 def split(trace: jobs.Trace) -> tuple[Weeks, Weeks]:
-    """Return the weeks to search on and the later ones to judge by; days, where there are less than four weeks.
+    """Return the weeks to search on and the later ones to validate on; days, where there are less than four weeks.
 
     Raises
     ------
@@ -302,7 +302,7 @@ def as_live(case: cases.Case, patience_s: float, least_bandwidth: int) -> cases.
 def tuned(
     case: cases.Case, measure: goals.Measure, running: tuple[workers.Processes, workers.Stopped], progress: Progress
 ) -> Verdict | None:
-    """Search on the first half of a trace and judge by the other; None if it was stopped.
+    """Search on the first half of a trace and validate on the other; None if it was stopped.
 
     Raises
     ------

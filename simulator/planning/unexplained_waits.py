@@ -1,4 +1,4 @@
-"""Why jobs waited on a cluster for longer or shorter than in a replay, judged by what the cluster was doing meanwhile."""
+"""Why jobs waited on a cluster for longer or shorter than in a replay, inferred from what the cluster was doing meanwhile."""
 
 from dataclasses import dataclass
 

@@ -1,6 +1,7 @@
 """Curves as SVG text: the same input gives the same bytes, and the colours follow the page they are put into.
 
-Text and axes are drawn in stand-in colours that become CSS variables, so that one drawing reads on light and on dark.
+Text and axes are drawn in placeholder colours that become CSS variables, so that one drawing reads on light and on
+dark.
 """
 
 import io

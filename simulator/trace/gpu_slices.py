@@ -55,7 +55,7 @@ class Slices:
         return [words for way, words in NOTES.items() if way in self.ways]
 
     def _per_gpu(self, spec: Item, is_shared: bool) -> int:
-        """Return how many of a pod's units make a GPU; 0 if they are slices and nothing tells."""
+        """Return how many of a pod's units make a GPU; 0 if they are slices of unknown size."""
         selector = {str(key): str(value) for key, value in (spec.get("nodeSelector") or {}).items()}
         known = self.by_node.get(str(spec.get("nodeName")), 0)
         if known > 1 or (known and not is_shared):

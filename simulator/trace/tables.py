@@ -369,7 +369,7 @@ def _parquet(file: str, data: bytes) -> Table:
     try:
         frame = pl.read_parquet(io.BytesIO(data))
     except (pl.exceptions.PolarsError, pl.exceptions.PanicException, OSError, ValueError) as error:
-        # Polars panics on some flipped bits; a flipped length that no memory could hold still ends the process.
+        # Polars panics on some flipped bits; a flipped length that no memory could hold still aborts the process.
         problem = f"damaged Parquet ({_first_line(error)})"
         raise jobs.TraceError(problem, file=file, remedy="copy the file again") from error
     for field, kind in frame.schema.items():

@@ -1,1 +1,1 @@
-"""NVLinks and fabrics of GPUs, each judged beside those of the other GPUs."""
+"""NVLinks and fabrics of GPUs, each compared with those of the other GPUs."""

@@ -1,4 +1,4 @@
-"""Proof that a log has all its entries, unchanged and in order: the tree is computed anew from the entries.
+"""Proof that a log has all its entries, unchanged and in order: the tree is recomputed from the entries.
 
 Where it doesn't come out, the stored hashes say which entry is wrong: those that lead to the signed root are right.
 """

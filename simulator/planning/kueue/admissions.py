@@ -11,7 +11,7 @@ MOST_EVICTIONS = 100
 
 
 class Places(Protocol):
-    """Knows whether the nodes of a flavor have room, for flavors whose nodes Kueue chooses itself."""
+    """Checks node capacity for the flavors whose nodes Kueue chooses itself."""
 
     def has_room(self, wanted: objects.Admitted, staying: Container[str]) -> bool:
         """Return whether all pods would find a place if only some workloads stayed where they are."""
@@ -352,7 +352,7 @@ class Scheduler:
         return (held | self._placed) - self._leaving.keys()
 
     def _look_again(self, entry: Entry) -> None:
-        """Assign flavors anew if others of the cycle have taken the nodes."""
+        """Reassign flavors if other workloads of this cycle have taken the nodes."""
         if not (self._placed or self._is_reserving):
             return
         if entry.assignment.fit is not flavor_choices.Fit.YES and not entry.leaving:
@@ -445,7 +445,7 @@ class Scheduler:
             self._due |= {node.name for node in line.node.root.all_queues()}
 
     def _again(self, workload: objects.Workload) -> None:
-        """Queue a workload that had to leave."""
+        """Requeue an evicted workload."""
         larger = next((each.name for each in self.setup.workloads if each.replaces == workload.name), "")
         if larger:
             self.why[workload.name] = f"{larger} continues its job"
@@ -462,7 +462,7 @@ class Scheduler:
 
 
 def _reserved(entry: Entry) -> dict[objects.Pair, int]:
-    """Return what is kept for a workload for which nobody may leave, so that others of the cycle do not take it."""
+    """Return the quota to reserve for a workload that cannot preempt, so that others in this cycle do not take it."""
     kept, node = {}, entry.line.node
     for pair, amount in entry.usage.items():
         quota, used = node.quota(pair), node.usage.get(pair, 0)

@@ -143,7 +143,7 @@ class DevicePlaces:
             roles.append(role if places is None else _bound(role, places))
         name = admitted.workload.name
         left = tuple(role for role in roles if role.count)
-        if not left:  # all its pods are on nodes that the fleet has no more
+        if not left:  # all its pods are on nodes that are no longer in the fleet
             whole = tuple(replace(pods.role, count=max(1, pods.count)) for pods in admitted.workload.pod_sets)
             return placements.Placement(gangs.Gang(name, whole), (), "", "")
         return engine.place(self.snapshot, gangs.Gang(name, left), self._scored)

@@ -9,14 +9,14 @@ from simulator.planning.kueue import flavor_choices, objects, quota_trees, share
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Need:
-    """A workload that needs room.
+    """A workload that needs to preempt others.
 
     Attributes
     ----------
     contested : frozenset of Pair
         Quotas of which too little is left.
     has_room : callable
-        Says whether the nodes have room too, where Kueue chooses them.
+        Returns whether the nodes have capacity too, where Kueue chooses them.
     """
 
     workload: objects.Workload
@@ -76,7 +76,7 @@ class Evictions:
         return flavor_choices.Fit.EVICT_OWN if own else flavor_choices.Fit.EVICT_OTHERS, borrows
 
     def targets(self, need: Need) -> list[objects.Admitted]:
-        """Return those who would leave, [] if no evictions that are allowed make room."""
+        """Return the workloads to preempt, or [] if no allowed preemption frees enough."""
         return self._fair(need) if self.strategies else self._classical(need)
 
     def remove(self, leaving: Iterable[objects.Admitted]) -> None:
@@ -218,7 +218,7 @@ class Evictions:
 
 
 def fits(need: Need, borrows: bool) -> bool:
-    """Return whether there is quota and room for a workload now, quota of others too if it `borrows`."""
+    """Return whether a workload has quota and node capacity now. Borrowed quota counts if `borrows` is true."""
     queue = need.queue
     return (
         all(

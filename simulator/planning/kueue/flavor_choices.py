@@ -86,7 +86,7 @@ class Assignment:
 
     @property
     def contested(self) -> frozenset[objects.Pair]:
-        """Return the pairs for which somebody would have to leave."""
+        """Return the (flavor, resource) pairs that require preemption."""
         every = ((choice, resource) for choices in self.pod_sets for resource, choice in choices.items())
         return frozenset((choice.flavor, resource) for choice, resource in every if Fit.NO < choice.fit < Fit.YES)
 

@@ -35,7 +35,7 @@ class LocalUsages:
                 used[resource] = used.get(resource, 0.0) + plain * self._weight_of(self.rules.sampling_s)
 
     def stop(self, held: objects.Admitted, now: float) -> None:
-        """Count a workload no more."""
+        """Stop counting a workload toward its LocalQueue's usage."""
         self._current(held.workload.local, now)
         running = self._running.setdefault(held.workload.local, {})
         for (_, resource), amount in held.usage.items():

@@ -63,12 +63,12 @@ def share(node: quota_trees.Node) -> Share:
 
 @dataclass(slots=True, eq=False)
 class Targets:
-    """ClusterQueues that somebody may have to leave: at each Cohort the member with the greatest share, as long as it borrows.
+    """The ClusterQueues to preempt from: in each Cohort the member with the greatest share, as long as it borrows.
 
     Parameters
     ----------
     queue : Node
-        Whose workload needs the room.
+        The ClusterQueue of the preempting workload.
     candidates : sequence of Admitted
         Those that may be evicted, the first to go first.
     """
