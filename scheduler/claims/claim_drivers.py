@@ -206,7 +206,8 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
         numbers = {devices for devices in there.counts.values() if count <= devices < device_catalog.MANY}
         counted = bool(there.resource) and (not every or numbers == {there.each})
         if numbers:
-            room = 1 if every else (max(numbers) if counted else min(numbers)) // count
+            per_node = max(numbers) if counted else min(numbers)
+            room = 1 if every else per_node // count
             most = min(room, most or room)
         if counted:
             resources[there.resource] += there.each if every else number

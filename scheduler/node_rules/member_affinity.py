@@ -117,9 +117,11 @@ def companions(
         near = {
             name: {inter_pod_affinity.beside(pod, other, known) for other in others} for name, others in by_role.items()
         }
-        roles = {name for name, all_or_none in near.items() if all_or_none == {True}} or ({role} if foreseen else set())
-        for term in terms if roles and len(near[role]) == 1 else ():
-            yield term.topology, {role, *roles}
+        roles = {name for name, all_or_none in near.items() if all_or_none == {True}}
+        matches_part_of_own_role = len(near[role]) > 1
+        if (roles or foreseen) and not matches_part_of_own_role:
+            for term in terms:
+                yield term.topology, {role, *roles}
 
 
 def separable(by_role: Mapping[str, Sequence[pods.Pod]]) -> Iterator[tuple[str, str]]:

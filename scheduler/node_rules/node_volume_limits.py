@@ -156,9 +156,9 @@ def drivers(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, str]]:
         bound: volumes.Volume | None = known.store["volumes"].get(("", claim.volume)) if claim else None
         name = claim.storage_class if claim is not None else volume.storage_class or None
         _, storage_class = volumes.storage_class(name, known.store["storageclasses"])
-        driver = bound.driver if bound is not None else storage_class.driver if storage_class is not None else ""
-        if driver:
-            yield volume.claim, driver
+        source: volumes.Volume | volumes.StorageClass | None = bound if bound is not None else storage_class
+        if source is not None and source.driver:
+            yield volume.claim, source.driver
 
 
 def _limited(pod: pods.Pod, known: world.World) -> Iterator[tuple[str, str]]:

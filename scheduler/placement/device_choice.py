@@ -174,7 +174,12 @@ def _share(
         room = [g for g in suits if free[g] >= pod.gpu_milli]
         if not room:
             raise snapshots.InvariantError(f"no GPU of node {node} has {pod.gpu_milli} milli left")
-        chosen = gpu if gpu in room else room[0] if rule == "first-fit" else min(room, key=lambda g: (free[g], g))
+        if gpu in room:
+            chosen = gpu
+        elif rule == "first-fit":
+            chosen = room[0]
+        else:
+            chosen = min(room, key=lambda g: (free[g], g))
         free[chosen] -= pod.gpu_milli
         parts.append((1 << chosen, ()))
         gpu = -1
@@ -243,9 +248,10 @@ def _agreeing(
     """Choose devices that fulfil the pod's constraints, pod by pod on a copy of the snapshot."""
     work, given, apart = snapshot.copy(), [], pod.groups is not None and pod.groups.parts_kinds
     for left in range(count, 0, -1):
-        parts = tuple(
-            _apart(work, pod, node, rule) if apart else _sets(work, pod, node, rule, left if pod.parts else 1)
-        )
+        if apart:
+            parts = tuple(_apart(work, pod, node, rule))
+        else:
+            parts = tuple(_sets(work, pod, node, rule, left if pod.parts else 1))
         for part in parts:
             work.release(part)
         mask, nics = _mask_of(part.mask for part in parts), _mask_of(part.nic_mask for part in parts)
@@ -320,7 +326,9 @@ def _sets(
     """
     assert pod.groups is not None
     wanted, shape = pod.groups.rule, _shape(work, node)
-    turns = (pod.gpus if wanted.gpus else pod.nics) if wanted.distinct else wanted.sets
+    turns = wanted.sets
+    if wanted.distinct:
+        turns = pod.gpus if wanted.gpus else pod.nics
     bare = replace(pod.request, accelerators=(), resources=())
     free = replace(pod, request=bare, cpu_milli=0, memory_mib=0, nics=0, groups=None)
     used: set[int] = set()

@@ -85,15 +85,24 @@ def never(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None
     microseconds.
     """
     unknown = _no_such_level(score.topology, gang)
-    if gang.alike and not unknown:
-        each = [(words, never(way, score)) for words, way in alike_devices.ways(score.topology, gang)]
-        refused = [(words, answer) for words, answer in each if answer is not None]
-        answer = alike_devices.best(gang, refused) if len(refused) == len(each) else None
-        return answer if isinstance(answer, reasons.Rejection) else None
-    if unknown or not alternatives.exist(gang):
-        return unknown or refusals.never(score.topology, gang)
+    if unknown:
+        return unknown
+    if gang.alike:
+        return _never_alike(gang, score)
+    if not alternatives.exist(gang):
+        return refusals.never(score.topology, gang)
     answers = [refusals.never(score.topology, way.gang) for way in alternatives.alike(gang)]
     return answers[0] if all(answers) and not _mixes_when_empty(gang, score) else None
+
+
+def _never_alike(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
+    """Return a permanent rejection if the gang can never fit with any value of its `alike` attributes, otherwise None."""
+    each = [(words, never(way, score)) for words, way in alike_devices.ways(score.topology, gang)]
+    refused = [(words, answer) for words, answer in each if answer is not None]
+    if len(refused) < len(each):
+        return None
+    nearest = alike_devices.best(gang, refused)
+    return nearest if isinstance(nearest, reasons.Rejection) else None
 
 
 def _mixes_when_empty(gang: gangs.Gang, score: scorings.Scoring) -> bool:

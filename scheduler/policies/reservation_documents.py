@@ -24,7 +24,9 @@ REMEDY = "write it as 2027-01-05T08:00:00Z, or as 2027-01-05 08:00 with spec.tim
 
 def _as_text(value: object) -> object:
     """Convert a date or an integer back to a string. YAML parses unquoted times and unitless durations as those types."""
-    return value.isoformat() if isinstance(value, datetime.date) else str(value) if type(value) is int else value
+    if isinstance(value, datetime.date):
+        return value.isoformat()
+    return str(value) if type(value) is int else value
 
 
 Text = Annotated[str, pydantic.BeforeValidator(_as_text)]

@@ -61,13 +61,14 @@ def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _:
     """
     log = logs.open_log(folder, term)
     machine, repeats = log.machine(), log.is_of_this_release
+    replay_entry = _repeat if repeats else _compare
     counts: Counter[type] = Counter()
     differences: list[Difference] = []
     number = 0
     for entry in log.entries():
         number = entry.number
         counts.update(decision.kind for decision in entry.decisions)
-        if difference := (_repeat if repeats else _compare)(machine, entry):
+        if difference := replay_entry(machine, entry):
             differences.append(difference)
             if repeats:
                 break

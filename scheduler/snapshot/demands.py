@@ -80,6 +80,7 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
     nodes: admissions.Admitted | None = admissions.admitted(fleet, pod.nodes)
     if nodes is not None and nodes.both.all():
         nodes = None
+    mig_layouts = tuple(layouts for _, layouts in compiled) if pod.mig else ()
     return Demand(
         request=pod,
         kind=pod.kind,
@@ -89,12 +90,12 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
         gpu_milli=pod.gpu_milli,
         nics=pod.nics,
         eligible=eligible if nodes is None else np.where(nodes.both, eligible, np.uint32(0)),
-        partitions=tuple(layouts[0][1] if layouts else () for _, layouts in compiled) if pod.mig else (),
+        partitions=tuple(layouts[0][1] if layouts else () for layouts in mig_layouts),
         admitted=nodes,
         groups=device_groups.groups(fleet, pod),
         eligible_nics=nics,
         parts=parts,
-        layouts=tuple(layouts for _, layouts in compiled) if pod.mig else (),
+        layouts=mig_layouts,
     )
 
 

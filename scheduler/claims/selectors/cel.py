@@ -219,7 +219,9 @@ class _Parser:
         run = self.member(self.primary())
         if minus:
             return cel_terms.negative(run) if minus % 2 else run
-        return cel_terms.negated(run) if turns % 2 else cel_terms.truth(run) if turns else run
+        if turns:
+            return cel_terms.negated(run) if turns % 2 else cel_terms.truth(run)
+        return run
 
     def primary(self) -> Run:
         if self.accept("("):

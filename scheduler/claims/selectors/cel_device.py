@@ -385,11 +385,19 @@ def weigh(device: Device, values: list[Any], times: int = 1) -> None:
     left, items = list(values), 0
     while left:
         value = left.pop()
-        inner = value.content if isinstance(value, Optional) else value.values() if isinstance(value, dict) else value
-        if isinstance(value, (str, bytes, list, dict, Optional)):
-            steps, items = divmod(items + len(inner) * times, ITEMS_PER_STEP)
-            spend(device, steps)
-            left += () if isinstance(value, (str, bytes)) else inner
+        inner: Any
+        if isinstance(value, Optional):
+            inner = value.content
+        elif isinstance(value, dict):
+            inner = value.values()
+        elif isinstance(value, (str, bytes, list)):
+            inner = value
+        else:
+            continue
+        steps, items = divmod(items + len(inner) * times, ITEMS_PER_STEP)
+        spend(device, steps)
+        if not isinstance(value, (str, bytes)):
+            left += inner
 
 
 def kind_of(value: Any) -> str:

@@ -72,7 +72,8 @@ def arithmetic(sign: str, a: Run, b: Run) -> Run:
             cel_device.check_size(len(left) + len(other))
             return cel_device.made(device, left + other)
         timed = all(isinstance(each, (cel_device.Duration, cel_device.Timestamp)) for each in (left, other))
-        if timed and sign in "+-" and (total := times.added(1 if sign == "+" else -1, left, other)):
+        direction = 1 if sign == "+" else -1
+        if timed and sign in "+-" and (total := times.added(direction, left, other)):
             return total
         raise CelError(f"no {sign!r} between {cel_device.kind_of(left)} and {cel_device.kind_of(other)}")
 

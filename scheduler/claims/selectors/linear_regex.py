@@ -238,7 +238,9 @@ class _Parser:
         if counted:
             self.at = counted.end()
             least = int(counted[1][:5])
-            most = (int(counted[3][:5]) if counted[3] else None) if counted[2] else least
+            most: int | None = least
+            if counted[2]:  # With a comma, the upper bound is separate and optional.
+                most = int(counted[3][:5]) if counted[3] else None
             if max(least, most or 0) > MAX_REPEAT or (most is not None and most < least):
                 raise PatternError(f"bad repetition {counted[0]}")
         else:

@@ -126,8 +126,10 @@ def _shortest(number: float) -> str:
     >>> [_shortest(number) for number in (2.0, 123456.5, 1234567.0, 0.00001)]
     ['2', '123456.5', '1.234567e+06', '1e-05']
     """
-    if not math.isfinite(number):
-        return "NaN" if math.isnan(number) else "+Inf" if number > 0 else "-Inf"
+    if math.isnan(number):
+        return "NaN"
+    if math.isinf(number):
+        return "+Inf" if number > 0 else "-Inf"
     digits = Decimal(repr(number)).normalize()
     exponent = digits.adjusted()
     return f"{digits:f}" if -4 <= exponent < 6 else f"{digits.scaleb(-exponent):f}e{exponent:+03}"

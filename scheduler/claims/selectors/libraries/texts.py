@@ -108,7 +108,8 @@ def _clause(verb: str, precision: int, value: Any) -> str:
 def _english(verb: str, precision: int, number: float) -> str:
     """Format a number for ``%f`` or ``%e`` in the en-US locale. For ``%e``, Kubernetes uses the precision as a width."""
     if not math.isfinite(number):
-        word = "NaN" if math.isnan(number) else "∞" if number > 0 else "-∞"
+        infinity = "∞" if number > 0 else "-∞"
+        word = "NaN" if math.isnan(number) else infinity
         return word if verb == "f" else word.rjust(precision)
     if verb == "f":
         return f"{number:,.{precision}f}"
@@ -145,7 +146,9 @@ def _printable(char: str) -> str:
     if char.isprintable():
         return char
     code = ord(char)
-    return f"\\x{code:02x}" if char.isascii() else f"\\u{code:04x}" if code < 1 << 16 else f"\\U{code:08x}"
+    if char.isascii():
+        return f"\\x{code:02x}"
+    return f"\\u{code:04x}" if code < 1 << 16 else f"\\U{code:08x}"
 
 
 METHODS: dict[str, cel_device.Function] = {
