@@ -1,1 +1,1 @@
-"""The decision machine: events in, effects out, `now` passed in."""
+"""The decision machine: a state machine without I/O or clock that turns cluster events into scheduling effects."""

@@ -1,7 +1,7 @@
-"""EASY back-fill: when will the head of the queue start, and who may start before it without delaying it?
+"""EASY backfill: estimates when the head of the queue starts, and which gangs can run first without delaying it.
 
-Source: Lifka, "The ANL/IBM SP scheduling system" (JSSPP 1995); Mu'alem and Feitelson (TPDS 2001). There a job needs a
-number of processors; here "fits" is the engine's own question about topology and devices.
+Source: Lifka, "The ANL/IBM SP scheduling system" (JSSPP 1995); Mu'alem and Feitelson (TPDS 2001). Those papers count
+processors. Here the placement engine decides whether a gang fits, from topology and devices.
 """
 
 import math
@@ -15,14 +15,10 @@ from scheduler.snapshot import bulk, snapshots
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Shadow:
-    """The head's reservation.
+    """The backfill reservation of the gang at the head of the queue.
 
-    Attributes
-    ----------
-    time : float
-        Expected start of the head; infinite if too few run times are declared.
-    at_start : Snapshot
-        What will be free then, if nothing else starts.
+    `time` is its expected start, infinite if too few running gangs declare a run time. `at_start` is the capacity that
+    will be free then, if no other gang starts.
     """
 
     head: gangs.Gang
@@ -37,16 +33,10 @@ def shadow(
     scored: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> Shadow:
-    """Find the head's expected start.
+    """Compute the earliest time at which enough running gangs have finished for the head of the queue to fit.
 
-    Parameters
-    ----------
-    running : iterable of (float, sequence of Grant)
-        Expected end and grants of every running gang; infinite for undeclared ends.
-
-    Notes
-    -----
-    Gangs are released in the order of their ends until the head fits: a bisection, since more capacity never hurts a fit.
+    `running` has the expected end time (infinite if undeclared) and the grants of each running gang. A binary search
+    over the end times is valid because more free capacity never prevents a fit.
     """
     ends = sorted((end for end in running if end[0] < math.inf), key=lambda end: end[0])
     low, high = 0, len(ends)
@@ -65,14 +55,10 @@ def shadow(
 
 @dataclass(slots=True, eq=False)
 class Candidate:
-    """What the engine found for the gangs of one shape, in one pass behind one head.
+    """A cached backfill placement for gangs with identical requests, valid for one pass and one queue head.
 
-    Attributes
-    ----------
-    version : int
-        Of the snapshot for which it was found; any start makes it void.
-    harmless : bool or None
-        Whether the head could start at its time even if the gang has not ended by then; None before that was asked.
+    `version` is the version of the snapshot that it was computed on, so any start invalidates it. `harmless` is whether
+    the head can start on time even if this gang is still running, or None until that is computed.
     """
 
     version: int
@@ -81,7 +67,7 @@ class Candidate:
 
 
 def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> bool:
-    """Return whether the head fits at its time beside a placement."""
+    """Return whether the head of the queue still fits at its expected start time if `placement` is allocated too."""
     trial = ahead.at_start.copy()
     bulk.take_all(trial, placement.grants)
     return engine.fits(trial, ahead.head, scored, tiers)
@@ -90,7 +76,7 @@ def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scor
 def _released(
     snapshot: snapshots.Snapshot, ends: Sequence[tuple[float, Sequence[snapshots.Grant]]]
 ) -> snapshots.Snapshot:
-    """Return a copy in which these gangs are gone."""
+    """Return a copy of the snapshot with the grants in `ends` freed."""
     later = snapshot.copy()
     bulk.release_all(later, [grant for _, grants in ends for grant in grants])
     return later

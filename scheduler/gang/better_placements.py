@@ -1,8 +1,8 @@
-"""Patience: whether a gang had better wait for a place where it runs faster than on what is free now.
+"""Decides whether a gang that fits now should wait for a placement with more bandwidth.
 
-It waits at most for as long as the slow place would make it run longer, and only until its starvation deadline. And it waits
-only where such a place should get free by then: as far as run times tell, the gangs that have to end for it will have ended.
-Where nothing tells how long a gang runs, it starts at once.
+The wait is limited to the run time that the slow placement would add, and by the gang's starvation deadline. The gang
+waits only if expected run times show that a faster placement becomes free by then. A gang whose own run time is unknown
+starts at once.
 """
 
 from dataclasses import dataclass
@@ -14,21 +14,15 @@ from scheduler.placement import bandwidths, placements
 from scheduler.snapshot import bulk
 
 COMMUNICATION = 0.3
-"""Share of its run time at which a gang is taken to wait for its links: 30 to 50 % in training (Arnold, arXiv 2509.15940)."""
+"""Assumed fraction of run time spent on communication: 30 to 50 % in training (Arnold, arXiv 2509.15940)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Better:
-    """A place that is worth the wait.
+    """A gang's wait for a faster placement.
 
-    Attributes
-    ----------
-    since, until : float
-        When the wait began, and ends at the latest.
-    wanted_mb_s, free_mb_s : int
-        Predicted bandwidth there, and on what is free now.
-    assumed : bool
-        The figures rest on assumed links.
+    The wait began at `since` and ends by `until`. `wanted_mb_s` is the predicted bandwidth of the awaited placement and
+    `free_mb_s` that of the one available now. `assumed` means that the links were assumed, not discovered.
     """
 
     since: float
@@ -39,7 +33,7 @@ class Better:
 
     @property
     def cause(self) -> Cause:
-        """Return what the gang waits for."""
+        """The cause that explains the wait to users."""
         wait_s = self.until - self.since
         if self.assumed:
             return Cause.of("FasterAssumedLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
@@ -49,7 +43,7 @@ class Better:
 def wait_for(
     state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement
 ) -> Better | None:
-    """Return the place for which a gang had better wait than start on a placement, None for none."""
+    """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
     if not config.least_bandwidth or config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return None
@@ -73,17 +67,17 @@ def wait_for(
 
 
 def _longer_s(expected_s: float, best_mb_s: int, free_mb_s: int) -> float:
-    """Return by how much a gang runs longer with less bandwidth than the best."""
+    """Estimate the extra run time caused by a bandwidth of `free_mb_s` instead of `best_mb_s`."""
     return COMMUNICATION * expected_s * (best_mb_s / max(1, free_mb_s) - 1)
 
 
 def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
-    """Return the placement that a gang would have once all have ended that are expected to end by a time."""
+    """Return the placement that a waiting gang would get at `time`, after the gangs expected to finish by then are gone."""
     free = state.open_to(entry.gang).copy()
     soon = (holding for holding in state.held if state.expected_end(holding) <= time)
     ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
     bulk.release_all(free, [grant for holding in ended.values() for grant in holding.placement.grants])
-    # The engine alone knows nothing of local disks, spreads and roles that keep apart.
+    # Calling the engine directly would ignore local volumes, topology spread and anti-affinity between roles.
     staying = (holding for holding in state.held if holding.gang.name not in ended)
     answer = separate_roles.place(state.search.on(free), state.asked(entry.gang, entry.key, gone=ended), staying)
     return answer if isinstance(answer, placements.Placement) else None

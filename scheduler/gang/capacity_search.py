@@ -1,4 +1,4 @@
-"""Capacity for a gang that does not fit: which gangs could go, which could move, and what that comes to as a plan."""
+"""Finds running gangs to preempt or move so that a waiting gang fits."""
 
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -15,51 +15,49 @@ from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import admissions, bulk, snapshots, topologies
 
 MOST_MOVED = 16
-"""No more gangs than that move for one."""
+"""The maximum number of gangs that are moved for one waiting gang."""
 
 TRIALS = 400
-"""Questions whether the gang fits in one search for moves: some tenths of a second on a fleet of thousands of nodes."""
+"""The maximum number of fit checks in one search for moves. They take tenths of a second on thousands of nodes."""
 
 OFFER_TRIALS = 60
-"""The same in one search for victims that are only named: the loop that answers kube-scheduler stands still meanwhile."""
+"""The maximum number of fit checks in a dry-run victim search, which blocks the loop that answers kube-scheduler."""
 
 IMPORTANT = 1 << 20
-"""What the most important victims lose counts so many times: lower-priority ones leave in their place where they can."""
+"""Cost multiplier for the highest-priority victims, so that lower-priority gangs are preempted instead if possible."""
 
 BUDGET_TRIES = 3
-"""Other victims that are looked for where the first ones break a budget together."""
+"""How often the victim search is retried when the chosen victims together violate a disruption budget."""
 
 MOST_SHRUNK = 32
-"""Elastic gangs beside the victims that are asked for pods in their place, the least important first."""
+"""The maximum number of elastic gangs that are considered for shrinking instead of the victims, lowest priority first."""
 
 SEARCH_REST_S = 30.0
-"""A gang for which no moves were found is not searched for again before."""
+"""The delay before a failed search for moves is repeated for the same gang."""
 
 SETTLED_S = 1.0
-"""A gang that has just got its devices gives up no pods. One that can't leave whole instead is asked again after so long."""
+"""The delay before preemption is retried when a victim can only shrink, and was allocated too recently to do so."""
 
 SEARCHES = 2
-"""Searches for moves in one pass over the queue."""
+"""The maximum number of searches for moves in one scheduling pass."""
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What would let a waiting gang start now. Nothing of it is done.
+    """A proposed preemption or defragmentation that would let a waiting gang start now. It has not been applied.
 
     Attributes
     ----------
-    way : str
-        ``preempt``, or ``defragment``.
     gone : tuple of Holding
-        Gangs that would be evicted: for good, or to be started elsewhere at once.
+        The gangs that would be evicted, or restarted elsewhere.
     moves : tuple of Move
-        Where each of them would run then, in the order in which devices have to be taken; empty for ``preempt``.
+        Their new placements, in the order of allocation. Empty for ``preempt``.
     placement : Placement
-        Of the gang itself.
+        The placement of the waiting gang.
     lost_gpu_s : tuple of int
-        What each gang would lose, as `Holders.lost_gpu_s` has it.
+        The unsaved work of each gang in `gone`; see `Holders.lost_gpu_s`.
     keeps : tuple of int
-        The pods with which each gang would run on, 0 for one that would leave whole; empty where all would.
+        How many pods each gang in `gone` would keep, 0 for a full eviction. Empty if no gang keeps any.
     """
 
     way: queue_config.Way
@@ -74,24 +72,23 @@ Eviction = Literal[effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED, effec
 
 
 BUDGET_GPU_S = 1 << 32
-"""Lost work that a broken disruption budget outweighs: more than any gang has done, so budgets come first."""
+"""The cost of violating a disruption budget, in GPU-seconds. It exceeds any real lost work, so budgets take precedence."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Holders:
-    """Who holds devices, and who of them may be asked to leave.
+    """The input of a victim search: the gangs that hold devices, with their quotas and disruption budgets.
 
     Attributes
     ----------
     before : float
-        Only gangs that hold their devices since then or earlier are moved.
+        Only gangs allocated at or before this time may be moved.
     broken : Mapping of str to int
-        Disruption budgets that evicting a gang would break; those that would break none may be missing.
+        By gang, the number of disruption budgets that its eviction would violate. Zeros may be omitted.
     now : float
-        Up to when the work counts that a gang loses.
-    shared : SharedBudgets
+        The time up to which lost work is counted.
     held_back : Gang or None
-        The gang for which capacity is looked for, if its tenant's quota is used up: lower-priority ones of the tenant leave.
+        The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
     scope : Excess
         See `Ledger.scope`.
     overran : collection of str
@@ -114,7 +111,10 @@ class Holders:
             object.__setattr__(self, "scope", self.ledger.scope(self.held_back))
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
-        """Return a gang that holds devices as a possible victim; `as_if` has the priority by which it is eligible."""
+        """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
+
+        `as_if` is a copy of the gang with the priority that the search should use instead.
+        """
         broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
         cost = self.lost_gpu_s(gang.name) + broken * BUDGET_GPU_S
         own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
@@ -123,9 +123,10 @@ class Holders:
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
 
     def past_soft_limit(self, gang: gangs.Gang) -> list[victim_search.Running]:
-        """Return the gangs past their soft time limit that yield to one: of no higher priority, and within no other's quota.
+        """Return the running gangs that `gang` may preempt because they have exceeded their soft time limit.
 
-        A gang that had to yield so itself gets none, or two long ones would evict each other for ever.
+        Gangs of higher priority, and gangs within another tenant's quota, are excluded. A workload that was itself
+        preempted this way gets no candidates, or two long jobs would evict each other forever.
         """
         if not self.held.past_soft_limit or run_limits.workload(gang) in self.overran:
             return []
@@ -142,15 +143,16 @@ class Holders:
         ]
 
     def _gives_back(self, gang: gangs.Gang) -> int:
-        """Return the quota that a gang gives back to the one that is held back."""
+        """Return how much quota the eviction of `gang` would free for the quota-blocked preemptor."""
         if self.held_back is None or (self.scope.node and self.scope.node not in self.ledger.tree[gang.tenant].path):
             return 0
         return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
 
     def elastic(self, victim: victim_search.Running) -> spare_pods.Elastic | None:
-        """Return how a possible victim can run on with fewer pods, None if it can't.
+        """Return the smaller sizes that a preemption candidate can shrink to, or None if it cannot shrink.
 
-        One whose devices have changed just now, or are only reserved, has no pods on all of them that could be told apart.
+        A gang whose devices have just changed, or are only reserved, cannot shrink, because its pods cannot be matched
+        to its grants yet.
         """
         holding = self.held[victim.gang.name]
         gang, pods = holding.gang, len(holding.placement.grants)
@@ -167,9 +169,10 @@ class Holders:
         return spare_pods.Elastic(victim, sizes, back) if sizes else None
 
     def unprotected(self, gang: gangs.Gang) -> dict[str, victim_search.Running]:
-        """Return by name what the gangs can give up for another one of which only some pods are protected.
+        """Return the unprotected pods of each partly protected gang as a preemption candidate, by gang name.
 
-        They give up nothing for a gang whose places depend on which pods stay.
+        The result is empty if `gang` has inter-pod constraints, because its placement then depends on which pods
+        remain.
         """
         if gang.has_pod_rules:
             return {}
@@ -182,23 +185,26 @@ class Holders:
         return {each.whole.gang.name: each.beyond(0) for each in able if each is not None}
 
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
-        """Return the quota that victims have to give back; who takes devices back from other tenants borrows nothing."""
+        """Return how much quota the victims must free for the preemptor.
+
+        If any candidate belongs to another tenant, the preemptor must fit in its own quota without borrowing.
+        """
         waits = self.held_back
         if waits is None:
             return 0
         return self.ledger.lacking(waits, own=any(victim.gang.tenant != waits.tenant for victim in weaker))
 
     def pods_left(self, victim: victim_search.Running) -> int:
-        """Return with how many pods a victim runs on; 0 if it is evicted whole."""
+        """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
         return len(self.held[victim.gang.name].placement.grants) - len(victim.grants)
 
     def parted(self, victim: victim_search.Running) -> borrowers.Offer:
-        """Return what a victim counts for its quota, and what it would count afterwards."""
+        """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
         holding, pods = self.held[victim.gang.name], self.pods_left(victim)
         return holding.counted(), gangs.first(holding.gang, pods) if pods else None
 
     def ledger_without(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
-        """Return a trial ledger in which some victims have left."""
+        """Return a scratch copy of the quota ledger as it would be after preempting `victims`."""
         trial = self.ledger.trial()
         for before, after in map(self.parted, victims):
             trial.charge(before, -1)
@@ -207,27 +213,28 @@ class Holders:
         return trial
 
     def lost_gpu_s(self, name: str) -> int:
-        """Return what a gang loses that has to leave, at least 1."""
+        """Return the GPU-seconds of unsaved work that evicting the gang would lose, at least 1."""
         return max(1, self.held[name].unsaved_gpu_s(self.now))
 
 
 def victim_sets(
     gang: gangs.Gang, holders: Holders, widely: bool = False, shrink: bool = False
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
-    """Yield who may be evicted for a gang: those past their soft limit, lower priorities, then what others borrowed.
+    """Yield sets of preemption candidates for a gang, each with its eviction reason, in the order to try them.
 
-    With quotas priority counts inside a tenant only: across tenants it could undo a reclaim for ever. What was borrowed is
-    taken back from the least important gangs first: each set has the gangs of one more priority, up to the gang's own.
-    A gang that is held back can take it only once its own tenant's gangs have left. One that has to borrow itself gets the
-    borrowers that exceed their fair share, see `borrowers`.
+    Gangs past their soft time limit come first, then lower-priority gangs, then gangs that run on borrowed quota. With
+    quotas, priority only applies within a tenant, because across tenants it could undo every reclaim. Each reclaim set
+    adds the next higher priority, up to the gang's own. A gang blocked by its tenant's limit can reclaim only if
+    lower-priority gangs of that tenant are evicted too. A gang that must borrow may only preempt tenants above their
+    fair share; see `borrowers`.
 
     Parameters
     ----------
     widely : bool
-        The last set has all gangs of the tenants that borrow, and the lower-priority ones of the gang's own: the newest may
-        not be where capacity is needed. Victims of this set have to pass `is_fair`.
+        Add a last set with all gangs of the borrowing tenants and the lower-priority gangs of the same tenant, because
+        the newest borrowers may be on the wrong nodes. Victims from this set must pass `is_fair`.
     shrink : bool
-        The sets also have `Holders.unprotected`: such victims have only some grants of their gang, which has to stay.
+        Include `Holders.unprotected`. These candidates cover only some grants of a gang that must keep running.
     """
     if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
         return
@@ -260,14 +267,14 @@ def victim_sets(
         return other.tenant != gang.tenant and able and other.as_victim <= gang.priority
 
     def running(other: gangs.Gang) -> victim_search.Running:
-        # `preempt` takes lower priorities only, and a borrower of the same priority yields too.
+        # `preempt` only evicts lower priorities, but a borrower of equal priority must be eligible too.
         priority = min(other.priority, gang.priority - 1)
         if part := spare.get(other.name):
             return replace(part, gang=replace(part.gang, priority=priority), cost=part.price)
         return holders.running(other, replace(other, priority=priority))
 
     newest.sort(key=lambda other: other.priority)
-    # What can't leave is within its tenant's own quota, and then what budgets protect.
+    # Attribute a tenant's own quota first to gangs that cannot be evicted, then to those protected by budgets.
     newest.sort(key=lambda other: (not yields(other), other.name in spare, bool(holders.broken.get(other.name))))
     if not entitled:
         able = [(other, _least_loss(other, holders, shrink)) for other in newest if yields(other)]
@@ -285,15 +292,16 @@ def victim_sets(
 
 
 def _least_loss(gang: gangs.Gang, holders: Holders, shrink: bool) -> gangs.Gang | None:
-    """Return the most with which a victim can run on, None if it can only leave whole."""
+    """Return a victim's gang shrunk by the smallest possible step, or None if it cannot shrink."""
     elastic = holders.elastic(holders.running(gang)) if shrink and gang.min_member else None
     return gangs.first(gang, elastic.sizes[-1]) if elastic else None
 
 
 def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: Holders) -> bool:
-    """Return whether other tenants lose only gangs without which they still borrow, and one more.
+    """Return whether preempting `victims` takes only borrowed quota from other tenants.
 
-    For a gang that borrows itself, they keep their fair share. In a tree, the victims also free all quota that it lacks.
+    Only a tenant's last victim may bring it below its quota. If `gang` must borrow too, the other tenants have to keep
+    their fair share. In a tenant tree, the victims must also free all the quota that `gang` lacks.
     """
     ledger = holders.ledger
     if not ledger.quotas:
@@ -303,7 +311,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
     if ledger.tree.fair:
         if holders.held_back is not None and not holders.ledger_without(victims).allows(gang):
             return False
-        if all(holders.held[other.name].past_soft_limit for other, _ in others):  # they yield whatever the shares
+        if all(holders.held[other.name].past_soft_limit for other, _ in others):  # Fair shares do not apply.
             return len(ledger.borrowed(other for other, _ in others)) == len(others)
         ledger = holders.ledger_without(victim for victim in victims if victim.gang.tenant == gang.tenant)
         if not ledger.entitled(gang):
@@ -321,10 +329,9 @@ def preempt(
     holders: Holders,
     trials: int = victim_search.NO_LIMIT,
 ) -> preemption.Preemption | reasons.Rejection:
-    """Choose victims of which the most important is as unimportant as can be, and which lose the least work.
+    """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then the lost work.
 
-    Those that a disruption budget protects stay if the others suffice, however important these are: kube-scheduler looks at the
-    budgets first too.
+    As in kube-scheduler, disruption budgets come before priority: protected gangs are spared if the others suffice.
     """
     free = [victim for victim in weaker if not victim.broken]
     if 0 < len(free) < len(weaker):
@@ -332,7 +339,7 @@ def preempt(
         if not _excess(plan, holders.shared):
             return plan
     first = plan = _least_important(search, gang, weaker, holders, trials)
-    for _ in range(BUDGET_TRIES):  # gangs that may each leave can break a budget together
+    for _ in range(BUDGET_TRIES):  # Victims that are each within a budget can violate it together.
         if isinstance(plan, reasons.Rejection) or not _excess(plan, holders.shared):
             break
         staying = holders.shared.breaking(victim.gang.name for victim in plan.victims)
@@ -350,7 +357,7 @@ def _least_important(
     holders: Holders,
     trials: int,
 ) -> preemption.Preemption | reasons.Rejection:
-    """Choose among the gangs of the lowest priorities that suffice; budgets decide between equally important ones."""
+    """Choose victims from the lowest priorities that free enough capacity and quota; disruption budgets break ties."""
     known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
     if not known:
         return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers, trials)
@@ -365,7 +372,7 @@ def _least_important(
         low, high = (low, middle) if suffice else (middle + 1, high)
 
     def choose(protected: Collection[str]) -> preemption.Preemption | reasons.Rejection:
-        """Choose among the gangs of the lowest priorities that suffice; some count as if a budget protected them."""
+        """Run one victim search, adding the cost of a budget violation to the gangs named in `protected`."""
         able = []
         for name, victim in known.items():
             if priority[name] <= steps[low]:
@@ -385,7 +392,7 @@ def _least_important(
 def _within_budgets(
     choose: Callable[[Collection[str]], preemption.Preemption | reasons.Rejection], shared: shared_budgets.SharedBudgets
 ) -> preemption.Preemption | reasons.Rejection:
-    """Choose victims that together break no budget, or of some tries those that take the fewest pods too many."""
+    """Retry `choose` until its victims violate no shared disruption budget, or return the attempt that violates least."""
     best = latest = choose(())
     protected: set[str] = set()
     for _ in range(BUDGET_TRIES):
@@ -398,7 +405,7 @@ def _within_budgets(
 
 
 def _excess(plan: preemption.Preemption | reasons.Rejection, shared: shared_budgets.SharedBudgets) -> float:
-    """Return how many pods more than budgets allow would go; infinite for no plan."""
+    """Return by how many pods a preemption exceeds the shared disruption budgets, or infinity for a rejection."""
     if isinstance(plan, reasons.Rejection):
         return math.inf
     return shared.excess(victim.gang.name for victim in plan.victims)
@@ -411,10 +418,10 @@ def lessened(
     weaker: Sequence[victim_search.Running],
     holders: Holders,
 ) -> preemption.Preemption:
-    """Return a plan in which elastic gangs give up only pods above their minimum, where that frees enough capacity.
+    """Revise a preemption to shrink elastic gangs instead of evicting whole gangs, where that frees enough capacity.
 
-    Beside the victims those are asked that are no more important than these, and that no disruption budget protects. Nobody
-    is for a gang whose places depend on which pods stay.
+    Other candidates may shrink too, unless they outrank the chosen victims or a disruption budget protects them. The
+    plan is unchanged if `gang` has inter-pod constraints.
     """
     if not plan.victims or gang.has_pod_rules:
         return plan
@@ -435,9 +442,9 @@ def lessened(
 def borrowing(
     search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption, holders: Holders
 ) -> preemption.Preemption:
-    """Return a plan in which the gangs of the own tenant stay that could borrow their quota once the others have left.
+    """Remove from a preemption the victims of the preemptor's own tenant that can keep running on borrowed quota.
 
-    They were chosen so that the gang may take back what is its tenant's own. They would start again at once, on the same devices.
+    They were chosen only to free the tenant's own quota, and would restart at once on the same devices.
     """
     if holders.held_back is None or gang.has_pod_rules or holders.ledger.tree.by_model:
         return plan
@@ -453,7 +460,7 @@ def borrowing(
 
 
 def is_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
-    """Return whether some grants could be taken."""
+    """Return whether all `grants` can be allocated in the snapshot, without changing it."""
     try:
         bulk.take_all(free.copy(), grants)
     except snapshots.InvariantError:
@@ -464,13 +471,16 @@ def is_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool
 def in_the_way(
     fleet: topologies.Topology, gang: gangs.Gang, weaker: Sequence[victim_search.Running]
 ) -> list[victim_search.Running]:
-    """Return those of some possible victims that have quota for a gang, or a node which its pods select and tolerate."""
+    """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
     usable = admissions.of_any_pod(fleet, gang).lasting
     return [other for other in weaker if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
 def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], holders: Holders) -> str:
-    """Return why a gang leaves, with others or alone, and not one that would lose less; see `effects.Evict`."""
+    """Return a keyword for why `victim` was chosen over candidates with less work to lose, or "" if there were none.
+
+    `effects.Evict` describes the keywords.
+    """
     lost, own = holders.lost_gpu_s(victim), holders.held[victim].gang
     cheaper = [
         (holders.held[other.gang.name].gang, other.broken)
@@ -489,7 +499,7 @@ def spared(victim: str, leaving: Collection[str], weaker: Sequence[victim_search
 def is_uneven(
     search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, holders: Holders
 ) -> bool:
-    """Return whether a plan breaks a rule between the pods of a gang, or between them and those that stay."""
+    """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
     if isinstance(plan, reasons.Rejection) or not gang.has_pod_rules:
         return False
     return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, holders))
@@ -502,7 +512,10 @@ def preempt_evenly(
     holders: Holders,
     trials: int = victim_search.NO_LIMIT,
 ) -> preemption.Preemption | reasons.Rejection:
-    """Return who leaves for a gang that has to be even: those on the nodes that it would have if all had left."""
+    """Choose victims for a gang with inter-pod constraints, such as topology spread.
+
+    The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes.
+    """
     free = search.snapshot
     answer = separate_roles.place(search.on(victim_search.without(free, weaker)), gang, _staying(weaker, holders))
     if isinstance(answer, reasons.Rejection):
@@ -521,26 +534,24 @@ def _staying(leaving: Sequence[victim_search.Running], holders: Holders) -> list
 def open_nodes(
     search: searches.Search, asked: blocking_gangs.Asked, weaker: Sequence[victim_search.Running], holders: Holders
 ) -> preemption.Preemption | None:
-    """Choose victims without which nodes are open that are closed to a gang because of them; None where there are none."""
+    """Choose victims whose pods exclude a gang from nodes by anti-affinity or spread; None if evicting them would not help."""
     priority = {victim.gang.name: holders.held[victim.gang.name].importance for victim in weaker}
     whole = [victim for victim in weaker if holders.held[victim.gang.name].gang.preemptible]
     return blocking_gangs.LeavingGangs(search, asked, holders.held, priority, holders.lacking(weaker)).find(whole)
 
 
 def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> defragmentation.Defragmentation | None:
-    """Find gangs to put elsewhere so that a gang fits, None if there are none.
+    """Find running gangs to move to other nodes so that `gang` fits, or return None.
 
-    Notes
-    -----
-    They are preemptible, of no higher priority, whole, and their controller recreates deleted pods. No disruption budget
-    keeps them where they are: unlike a preemption, a move can wait.
+    A gang can move only as a whole, and only if it is preemptible, has no higher priority, and has a controller that
+    recreates its pods. Moves never violate a disruption budget because, unlike a preemption, they can wait.
     """
     staying = {*pool_replicas.warm(holders.held), *_guaranteed_against(gang, holders)}
     ledger = holders.ledger
-    if ledger.tree.by_model:  # a gang moves only within its model, which one of several models can't be held to
+    if ledger.tree.by_model:  # A move must keep the GPU model, which cannot be enforced for a gang on several models.
         staying |= {name for name, held in ledger.on_models.items() if len(held) > 1}
     able = [
-        holders.running(ledger.on_same_models(holding.counted()))  # elsewhere it has as many pods as here
+        holders.running(ledger.on_same_models(holding.counted()))  # A moved gang keeps its current size.
         for holding in holders.held
         if holding.gang.name not in staying
         and _is_movable(holding, gang)
@@ -552,7 +563,10 @@ def find_moves(search: searches.Search, gang: gangs.Gang, holders: Holders) -> d
 
 
 def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:
-    """Return the gangs within the quotas of other tenants, if a gang has to borrow: a move costs them their unsaved work."""
+    """If `gang` must borrow quota, return the names of other tenants' gangs that run within their own quota.
+
+    These must not be moved for it, because a move loses their unsaved work.
+    """
     if not holders.ledger.quotas or holders.ledger.entitled(gang):
         return set()
     newest = sorted(holders.held, key=lambda holding: -holding.decision)
@@ -561,11 +575,11 @@ def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:
 
 
 def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
-    """Return whether a gang may be put elsewhere for another one."""
+    """Return whether the running gang in `holding` may be moved to free capacity for `gang`."""
     own = holding.gang
     bound = own.apart is not None or any(
         not rule.soft for rule in own.balances
-    )  # by the places of gangs that would move at the same time
+    )  # These constraints depend on other gangs, which might move at the same time.
     return holding.may_leave and own.movable and not (bound or own.label_rules) and own.as_victim <= gang.priority
 
 
@@ -577,14 +591,10 @@ def find_offer(
     asked: blocking_gangs.Asked | None = None,
     shrink: bool = False,
 ) -> Offer | None:
-    """Return what would free capacity for a gang in one way, None if nothing would.
+    """Propose a preemption or a defragmentation, according to `way`, that lets `gang` start; None if there is none.
 
-    Parameters
-    ----------
-    asked : callable, optional
-        Without it, nodes that are closed to the gang because of others stay closed when these leave.
-    shrink : bool
-        See `QueueConfig.shrink`.
+    Without `asked`, nodes that the victims' pods exclude by anti-affinity or spread stay excluded. For `shrink`, see
+    `QueueConfig.shrink`.
     """
     if way == "defragment":
         if holders.held_back is not None:

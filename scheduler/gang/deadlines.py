@@ -1,15 +1,15 @@
-"""Starvation deadlines in a queue of mode ``quick``: gangs that end soon go first, and none is overtaken for ever.
+"""Starvation deadlines for the ``quick`` queue, in which short gangs go first but none is overtaken forever.
 
-The deadline is some time after the submission, the later the longer it is expected to run. The queue is in the order of these
-times, so that no gang that arrives after a deadline goes before its gang. Large gangs have earlier ones than small ones
-that run as long, since they have to wait longer for capacity once it is their turn: by the fourth root of their GPUs no size
-waits longer than where everybody may overtake, on public traces and with predictions that are wrong by up to ten times.
-By the square root all gangs together wait 8 % longer, and gangs of over 16 GPUs 12 % shorter.
+A gang's deadline is its submission time plus a delay that grows with its expected run time. The queue is sorted by
+deadline, so a gang that arrives after another's deadline never goes before it. Large gangs wait longer for capacity
+once it is their turn, so the delay is divided by the fourth root of the GPU count. On public traces, with predictions
+that are off by up to ten times, no size then waits longer than with unrestricted overtaking. With the square root, the
+total wait is 8 % longer, and that of gangs over 16 GPUs 12 % shorter.
 
-That takes a run time of the gang's own: declared, or learned from its template. Without one, the deadline grows with the gang's
-GPUs, so that small gangs go first and gangs of one size keep their order. The run times of other gangs are too poor a guess for
-this: an order by them gains nothing on average, makes the longest waits up to twice as long, and reserves nodes too early.
-That is only the order among equals: against gangs of lower priority the guess counts, see `priority_deadline`.
+This needs the gang's own run time, declared or learned from its template. Without one, the delay grows with the GPU
+count, so small gangs go first and gangs of one size keep their order. Estimates from other gangs are too poor: they
+gain nothing on average, up to double the longest waits, and reserve nodes too early. All of this applies within one
+priority. For lower-priority gangs, see `priority_deadline`.
 """
 
 import math
@@ -19,19 +19,15 @@ from scheduler.gang import queue_config, quotas
 from scheduler.model import gangs
 
 UNKNOWN_S = 3600.0
-"""Expected run time of a gang of which nothing is known."""
+"""The run time that is assumed when there is no estimate."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """How long a gang may be overtaken.
+    """Limits on how long a waiting gang may be overtaken.
 
-    Attributes
-    ----------
-    stretch : float
-        The deadline of a gang of one GPU, in multiples of its expected run time.
-    longest_s : float
-        The latest deadline of any gang.
+    `stretch` is the limit for a one-GPU gang, as a multiple of its expected run time. `longest_s` caps it for all
+    gangs.
     """
 
     stretch: float
@@ -39,13 +35,15 @@ class Bounds:
 
 
 BOUNDS = Bounds(8.0, 168 * 3600.0)
-"""Found on public traces at loads from 70 to 95 %. With four days instead of a week most of a long queue is late after a busy
-week, and nobody who ends soon goes first any more: gangs of 8 GPUs then wait longer than where all may overtake.
+"""The default limits, tuned on public traces at 70 to 95 % load.
+
+With four days instead of seven, most of a long queue is past its deadline after a busy week, and short gangs no longer
+go first. Gangs of 8 GPUs then wait longer than with unrestricted overtaking.
 """
 
 
 def left_s(expected_s: float | None, ran_s: float) -> float:
-    """Return for how much longer a gang is taken to run; a running gang never ends at once."""
+    """Return a gang's expected remaining run time, at least 1 second, or `UNKNOWN_S` without an estimate."""
     return max(1.0, UNKNOWN_S if expected_s is None else expected_s - ran_s)
 
 
@@ -55,51 +53,47 @@ def deadline(
     expected_s: float | None,
     config: queue_config.QueueConfig = queue_config.QueueConfig(),
 ) -> float:
-    """Return the starvation deadline of a gang that was submitted at a time.
+    """Return a gang's starvation deadline: the time after which new gangs may no longer overtake it.
 
-    Parameters
-    ----------
-    expected_s : float or None
-        `RunTimes.own_s`; 0 or None if the gang has no run time of its own.
+    `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate of its own.
     """
     bounds = bounds_of(config)
-    if expected_s or gang.serves:  # a replica has no run time to declare, and must not fall behind all jobs for that
+    # An inference replica has no run time to declare, and must not fall behind all jobs because of that.
+    if expected_s or gang.serves:
         return submitted + min(bounds.longest_s, bounds.stretch * (expected_s or UNKNOWN_S) / earlier(gang, config))
     return submitted + min(bounds.longest_s, bounds.stretch * UNKNOWN_S * _gpus(gang))
 
 
 def equivalent_s(gang: gangs.Gang) -> float:
-    """Return the run time, in whole seconds, that would give a gang the deadline which it has without one."""
+    """Return the expected run time, in whole seconds, that yields the same starvation deadline as having no estimate."""
     if gang.serves:
         return UNKNOWN_S
     return float(round(UNKNOWN_S * _gpus(gang) * earlier(gang, queue_config.QueueConfig())))
 
 
 def priority_deadline(submitted: float, gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
-    """Return when lower priorities stop overtaking a gang that has no run time of its own.
+    """Return the time when lower-priority gangs must stop overtaking a gang that has no run time estimate.
 
-    Not by the run times of other gangs: the next leader knows more of them, and would come to another time.
+    It ignores the run times of other gangs, because the next leader would have more of them and compute another time.
     """
     return deadline(submitted, gang, UNKNOWN_S, config)
 
 
 def bounds_of(config: queue_config.QueueConfig) -> Bounds:
-    """Return how long gangs may be overtaken in a queue."""
+    """Return the queue's limits on overtaking: the defaults, with `patience_s` as the cap if a quick queue sets it."""
     return replace(BOUNDS, longest_s=config.patience_s) if config.mode == "quick" and config.patience_s else BOUNDS
 
 
 def earlier(gang: gangs.Gang, config: queue_config.QueueConfig) -> float:
-    """Return how many times earlier a gang's deadline is than that of a single GPU that runs as long; in every queue."""
+    """Return the factor by which a gang's size shortens its starvation delay: the fourth root of its GPU count."""
     return math.sqrt(math.sqrt(max(1, quotas.gpu_milli(gang)) / quotas.WHOLE))
 
 
 def _gpus(gang: gangs.Gang) -> float:
-    """Return a gang's GPUs, at least 1: a gang without any would be past its deadline at once."""
+    """Return the gang's GPU count, but at least 1, so that a CPU-only gang is not past its deadline at once."""
     return max(1.0, quotas.gpu_milli(gang) / quotas.WHOLE)
 
 
 def step_s(expected_s: float | None) -> int:
-    """Return an expected run time rounded up to a power of two, so that gangs which ask for the same and run about as long
-    have one answer.
-    """
+    """Round an expected run time up to a power of two, so that similar gangs can share a cached placement result."""
     return 1 << max(0, math.ceil(UNKNOWN_S if expected_s is None else expected_s) - 1).bit_length()

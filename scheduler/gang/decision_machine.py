@@ -1,8 +1,8 @@
-"""The decision machine: events in, effects out, `now` passed in.
+"""The decision machine, which turns cluster events into scheduling effects.
 
-Everything that decides is behind `Machine.handle`. It reads no clock, writes nothing and owns all mutable state: the
-snapshot, the queue, the gangs that hold devices and the tenants' ledger. The live scheduler and the simulator drive the
-same object; races, lost acknowledgements and restarts are orders of events.
+Every decision goes through `Machine.handle`. The machine reads no clock, does no I/O, and owns all mutable state: the
+snapshot, the queue, the allocations and the quota ledger. The live scheduler and the simulator drive the same object,
+so races, lost acknowledgements and restarts are just sequences of events.
 """
 
 import bisect
@@ -43,18 +43,18 @@ from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import bulk, plugin_gpus, snapshots, topologies
 
 RETRY_S = 1.0
-"""Rest of a gang whose binding failed, doubled with each failure up to `RETRY_MAX_S`, as kube-scheduler's back-off."""
+"""The initial back-off after a failed binding. As in kube-scheduler it doubles each time, up to `RETRY_MAX_S`."""
 
 RETRY_MAX_S = 64.0
 
 AHEAD = 8
-"""Higher-priority gangs that are tried before one that chooses again."""
+"""How many higher-priority waiting gangs are checked before a reconsidered gang may start again."""
 
 VICTIMS = 32
-"""Gangs of which one may leave for pods that a running gang lacks, the least important first."""
+"""How many gangs, lowest priority first, are tried as the single victim for a running gang's missing pods."""
 
 DOUBLINGS = 16
-"""More lead beyond any bound, and after a thousand the number would be none that a float can have."""
+"""The cap on the back-off exponent. More has no effect, and about a thousand would overflow a float."""
 
 LIFTS_PROTECTION = (
     events.Adopted | events.GangChanged | events.GangHangs | events.BudgetsChanged | events.TenantsChanged
@@ -64,26 +64,15 @@ LIFTS_PROTECTION = (
 
 @dataclass(slots=True, eq=False)
 class Machine(machine_state.MachineState):
-    """Decides who starts on which devices, who waits, and who has to leave.
+    """Decides which gangs start on which devices, which wait, and which are evicted.
 
-    Notes
-    -----
-    A pass over the queue (`serving`) follows every event that freed capacity or added a gang.
+    A scheduling pass (`serving`) follows every event that frees capacity or queues a gang.
     """
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
-        """Take note of an event and decide what follows from it.
+        """Apply an event, run a scheduling pass if needed, and return the effects to carry out, in order.
 
-        Parameters
-        ----------
-        event : Event
-        now : float
-            Seconds; never falls from call to call.
-
-        Returns
-        -------
-        list of Effect
-            To be carried out in order. Duplicate and late events have none.
+        `now` is in seconds and never decreases between calls. Duplicate and late events produce no effects.
         """
         self._out = []
         self._queued = []
@@ -108,20 +97,20 @@ class Machine(machine_state.MachineState):
         return self._out
 
     def next_tick(self) -> float:
-        """Return when a `Tick` is needed at the latest: the next expiry, end of a rest or search; infinite for never."""
+        """Return the time of the next timer that needs a `Tick`, such as an expiry or the end of a back-off, or infinity."""
         resting = min((until for until, _, _ in self._resting.values()), default=math.inf)
         reserved = min([each.until for each in self.reservations], default=math.inf) if self.reservations else math.inf
         return min(resting, reserved, self.held.next_expiry(), self._search_at, self.next_deadline())
 
     def next_deadline(self) -> float:
-        """Return the part of `next_tick` that time limits and advance reservations ask for."""
+        """Return the next time at which a time limit or an advance reservation must be checked, or infinity."""
         ends = (each.until for each in self.reservations.of(Purpose.CALENDAR).values())
         return min(self.held.next_check(), self.calendar.check_at, *ends)
 
     def ages_at(self, after: float) -> float:
-        """Return the first starvation deadline, or `needed_at` of a reservation, that comes after a time.
+        """Return the first starvation deadline or `Reservation.needed_at` later than `after`, or infinity.
 
-        From then on other gangs may start, and other nodes and quota are reserved. Infinite for never.
+        At that time a scheduling pass may start other gangs, or reserve other nodes and quota.
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
         times = [each.needed_at for each in self.reservations]
@@ -132,22 +121,25 @@ class Machine(machine_state.MachineState):
         return min((time for time in times if time > after), default=math.inf)
 
     def assign(self, assignment: scoring_policies.Assignment) -> None:
-        """Score by other policies from now on, without serving the queue."""
+        """Switch to other scoring policies and drop cached placement results, without running a scheduling pass."""
         in_tree = self.config.tenants if assignment.tenants else ()
         self.scoring = self.scoring.assigned(assignment, {each.name: self.lineage(each.name) for each in in_tree})
         self.queue.forget()
         self._best.clear()
 
     def knows(self, name: str) -> bool:
-        """Return whether a gang waits, rests or holds devices."""
+        """Return whether the named gang is queued, in back-off, or holding devices."""
         return name in self.held or name in self.queue.waiting or name in self._resting
 
     def lacks_pods(self, name: str) -> bool:
-        """Return whether a running gang has asked for pods of its minimum, and did not get them."""
+        """Return whether a running gang is below its minimum size and waits for capacity for its missing pods."""
         return name in self.reservations.of(Purpose.MISSING_PODS)
 
     def offer(self, name: str, now: float) -> capacity_search.Offer | None:
-        """Return what would let a waiting gang start, in the first way of `config.offers` that does; changes nothing."""
+        """Propose a preemption or defragmentation that would let a waiting gang start, without applying it.
+
+        The methods in `config.offers` are tried in order. Returns None if none works.
+        """
         entry = self.queue.waiting.get(name)
         if entry is None or not entry.gang.preempts or self.quota_against(entry) is not None:
             return None
@@ -169,14 +161,12 @@ class Machine(machine_state.MachineState):
         )
 
     def fits_without(self, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
-        """Return whether a gang has capacity for all its pods once some gangs have left; changes nothing.
+        """Return whether all pods of `gang` would fit if the gangs named in `gone` freed their devices.
 
-        Parameters
-        ----------
-        stays : tuple of int
-            As in `events.GangChanged`.
-        gone : collection of str
-            Its followers, or the gang itself, which then starts anew.
+        Changes nothing.
+
+        `gone` names the gang's followers, or the gang itself, which is then placed from scratch. `stays` is as in
+        `events.GangChanged`.
         """
         own = self.held[gang.name].placement.grants if gang.name in self.held else ()
         kept = self.staying(gang, stays) if own and gang.name not in gone else {}
@@ -185,7 +175,7 @@ class Machine(machine_state.MachineState):
         others = (self.held[name].placement.grants for name in gone if name != gang.name and name in self.held)
         return self._fits_elsewhere(gang, dict(enumerate(itertools.chain(own, *others))))
 
-    # What happened. Each handler returns whether capacity may have appeared.
+    # Event handlers. Each returns whether capacity may have been freed, which triggers a scheduling pass.
 
     def _note(self, event: events.Event, now: float) -> bool:
         match event:
@@ -252,7 +242,7 @@ class Machine(machine_state.MachineState):
                 changes = name in self.held and self.held[name].ending != ending
                 if changes:
                     self.held.ends(name, ending)
-                return changes and not ending  # gangs that waited for its capacity may evict now
+                return changes and not ending  # Gangs that waited for its capacity may preempt now.
             case events.GangHangs(name, hangs):
                 changes = name in self.held and self.held[name].hangs != hangs
                 if changes:
@@ -308,7 +298,7 @@ class Machine(machine_state.MachineState):
         return free
 
     def _submit(self, event: events.GangSubmitted, now: float) -> bool:
-        """Queue a gang unless it is known or can never run."""
+        """Queue a new gang, unless it is a duplicate or can never run; return whether it replaced a placeholder gang."""
         if self.knows(event.gang.name):
             return False
         freed = event.instead_of in self.held and self._forget(event.instead_of)
@@ -323,19 +313,19 @@ class Machine(machine_state.MachineState):
         return freed
 
     def _number(self, queued_us: int) -> int:
-        """Return the place of a gang among its equals: the one that it brings, else the last."""
+        """Return a gang's sequence number in the queue: `queued_us` if set, otherwise one above the highest so far."""
         number = queued_us or self._submissions + 1
         self._submissions = max(self._submissions, number)
         return number
 
     def _learn(self, name: str, now: float) -> None:
-        """Remember how long a gang ran, unless it is not known that it ever did."""
+        """Record a finished gang's run time for future estimates, unless its start was never confirmed."""
         if name in self.held and self.held[name].expires == math.inf:
             self.overran.pop(run_limits.workload(self.held[name].gang), None)
             self.runs.learn(self.held[name].gang, self.held[name].ran_s(now))
 
     def _forget(self, name: str) -> bool:
-        """Drop a gang in whatever state it is."""
+        """Remove a gang from all state and free its devices; return whether a scheduling pass is needed."""
         self._resting.pop(name, None)
         self._failures.pop(name, None)
         self.submitted.pop(name, None)
@@ -352,7 +342,7 @@ class Machine(machine_state.MachineState):
         return self.queue.remove(name) is not None
 
     def _evict_on_request(self, event: events.EvictionRequested, now: float) -> bool:
-        """Evict a gang or some of its pods. A whole gang backs off, or it would get the same place again at once."""
+        """Evict a gang or some of its pods. A whole gang backs off, or it would get the same placement again at once."""
         name, reason, detail = event.name, event.reason, event.detail
         if event.pods is not None:
             self._out.append(effects.EvictPods(effects.GangName(name), event.pods, reason, self._because, detail))
@@ -363,7 +353,7 @@ class Machine(machine_state.MachineState):
         return self._back_off(name, now)
 
     def _back_off(self, name: str, now: float) -> bool:
-        """Take a gang's devices away, and queue it again after a pause."""
+        """Free a gang's devices and requeue it after an exponential back-off; return whether it held any."""
         if name not in self.held:
             return False
         holding = self.release(name)
@@ -373,9 +363,10 @@ class Machine(machine_state.MachineState):
         return True
 
     def _reconsider(self, name: str, yielding: tuple[str, ...], now: float) -> bool:
-        """Queue a gang again that can't use its devices yet, with those that yield to it.
+        """Free and place again a gang whose allocated devices are still in use, preempting the gangs in `yielding`.
 
-        It chooses first, unless a higher-priority gang fits. A shorter one would else take the capacity for which others left.
+        It starts ahead of the queue unless a higher-priority gang fits. Otherwise a shorter gang could take the
+        capacity that was freed for it.
         """
         if name not in self.held:
             return False
@@ -394,7 +385,7 @@ class Machine(machine_state.MachineState):
         return True
 
     def _wake(self, now: float) -> bool:
-        """Queue the gangs whose rest is over; return whether any is, or moves are to be looked for again."""
+        """Requeue the gangs whose back-off is over; return whether there were any, or a search for moves should be retried."""
         rested = [name for name, (until, _, _) in self._resting.items() if until <= now]
         for name in rested:
             _, gang, number = self._resting.pop(name)
@@ -405,7 +396,7 @@ class Machine(machine_state.MachineState):
         return bool(rested) or search
 
     def _check_limits(self, now: float) -> bool:
-        """Apply time limits and the calendar; return whether a gang was evicted, or may be now."""
+        """Enforce time limits and advance reservations; return whether a gang was evicted or may have become preemptible."""
         reached = self.held.to_check(now)
         for holding in reached:
             gang, limits = holding.gang, self.limits(holding.gang)
@@ -432,10 +423,13 @@ class Machine(machine_state.MachineState):
             self._out.append(effects.Expire(holding.gang, holding.placement, "time"))
         return expired or bool(unconfirmed)
 
-    # Gangs that have devices already, or change.
+    # Adoption and resizing of gangs.
 
     def _adopt(self, event: events.Adopted, now: float) -> bool:
-        """Follow a gang that has its devices already; it keeps its place in the queue when it is evicted later."""
+        """Start tracking a gang that already has devices, or emit `Conflict` if they are taken.
+
+        The gang keeps its queue position in case it is evicted later.
+        """
         gang, grants = event.gang, event.grants
         if gang.name in self.held:
             return self._adopt_again(event)
@@ -464,7 +458,7 @@ class Machine(machine_state.MachineState):
         return counted or waiting is not None
 
     def _adopt_again(self, event: events.Adopted) -> bool:
-        """Let a gang hold what its pods have in truth. That is one step, so that no other gang gets any of it between."""
+        """Replace a tracked gang's allocation with the one that its pods really have, atomically so no other gang gets it."""
         gang, grants, before = event.gang, event.grants, self.held[event.gang.name]
         if (gang, grants) == (before.gang, before.placement.grants):
             return False
@@ -473,7 +467,8 @@ class Machine(machine_state.MachineState):
         bulk.release_all(self.snapshot, before.placement.grants)
         grants = self._on_free_gpus(grants)
         placement = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
-        taken = self._hold_first(grants, nodes)  # a taint has taken what the holders of a returned pod have left
+        # A device taint may have taken the devices that the holders of a returned pod just freed.
+        taken = self._hold_first(grants, nodes)
         if taken:
             self._out.append(effects.Conflict(gang, taken, self._because))
         else:
@@ -482,12 +477,12 @@ class Machine(machine_state.MachineState):
         return True
 
     def _on_free_gpus(self, grants: Sequence[snapshots.Grant]) -> tuple[snapshots.Grant, ...]:
-        """Return the grants of running pods with those GPUs of device plugins that no other gang holds."""
+        """Remap the grants of running pods on device-plugin nodes to GPU indexes that no other gang holds."""
         nodes = self.snapshot.topology.nodes
         return plugin_gpus.all_on_free(self.snapshot, grants, lambda row: self.foreign.gpus_on(nodes[row].name))
 
     def _hold_first(self, grants: Sequence[snapshots.Grant], nodes: Sequence[str]) -> str:
-        """Take all grants or none, before the foreign holders of some nodes take theirs; say what is not free."""
+        """Allocate all `grants` or none, taking precedence over foreign pods on `nodes`; return the conflict, or ""."""
         for node in nodes:
             self.foreign.leave(self.snapshot, node)
         taken = replacements.hold_all(self.snapshot, grants)
@@ -496,12 +491,12 @@ class Machine(machine_state.MachineState):
         return taken
 
     def _change(self, event: events.GangChanged, now: float) -> bool:
-        """Let a gang have other pods: at once while it waits, as far as there is capacity while it runs."""
+        """Apply a change in a gang's pods: update a waiting gang, or resize a running one if capacity and quota allow."""
         gang, stays = event.gang, event.stays
         entry = self.queue.waiting.get(gang.name)
         if entry is not None:
             returns, entry.absent = entry.absent and self.config.preempt, False
-            if gang.name in self.lasts_s and entry.gang.expected_s != gang.expected_s:  # its user knows better by now
+            if gang.name in self.lasts_s and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
                 self.lasts_s[gang.name] = self.expected_s(gang)
             if entry.gang != gang:
                 self.queue.remove(gang.name)
@@ -526,7 +521,7 @@ class Machine(machine_state.MachineState):
             opened |= self._clear_for(event, now)
         beyond = self.beyond_quota(gang)
         if beyond is not None and not stays:
-            # None of its pods runs yet: it starts with as many as are allowed, or waits without devices.
+            # No pod runs yet, so requeue the gang. It starts with as many pods as its quota allows, or waits.
             self.release(gang.name)
             self.admit(gang, holding.number, now)
             return True
@@ -542,14 +537,14 @@ class Machine(machine_state.MachineState):
         return opened
 
     def _clear_for(self, event: events.GangChanged, now: float) -> bool:
-        """Preempt others for the new pods of a gang that runs; return whether any did."""
+        """Preempt other gangs so that a running gang's new pods fit; return whether any were preempted."""
         leaving = growing_gangs.Growth(self, event.gang, event.stays).leaving(now)
         for other in leaving:
             self.preempt(self.held[other.name], other.pods, other.reason, now)
         return bool(leaving)
 
     def _resize(self, event: events.GangChanged) -> bool:
-        """Have the pods that stay hold the CPU, memory and other amounts that they ask for now; return whether any did not."""
+        """Update the remaining pods' grants to their current CPU, memory and other requests; return whether any changed."""
         holding = self.held[event.gang.name]
         before = holding.placement.grants
         grants = list(before)
@@ -564,16 +559,16 @@ class Machine(machine_state.MachineState):
             return False
         had, has = [before[rank] for rank in changed], [grants[rank] for rank in changed]
         bulk.release_all(self.snapshot, had)
-        self.hold_again(has)  # also more than a node has: the pods run
+        self.hold_again(has)  # The pods are running, so this may overcommit the node.
         self.held.replace(holding, replace(holding.placement, grants=tuple(grants)))
         self.settle(has)
         return True
 
     def _end_standstill(self, name: str, now: float) -> bool:
-        """Evict one of two gangs that lack pods if the other then has capacity for all of its; return whether one had to leave.
+        """Break a deadlock between two gangs that both miss pods, by evicting one if that lets the other become complete.
 
-        Neither would give its devices back by itself. The higher-priority gang stays, or the one that a budget keeps in
-        place, or the one that was submitted first.
+        The survivor is chosen by priority, then by disruption budget, then by submission order. Returns whether a gang
+        was evicted.
         """
         short = self.reservations.of(Purpose.MISSING_PODS)
 
@@ -585,13 +580,13 @@ class Machine(machine_state.MachineState):
         for other in [other for other in short if other != name]:
             both = self.held[name], self.held[other]
             stays, leaves = sorted(both, key=order)
-            # What a short gang holds has the settings of the time when it last had capacity.
+            # The holding has the settings from the gang's last allocation. The reservation has the current ones.
             if not (leaves.gang.movable and leaves.may_leave) or short[leaves.gang.name].owner.waits_in_place:
                 continue
             asks = short[stays.gang.name]
             kept = self.staying(asks.owner, asks.stays)
             if self._fits_now(stays, asks.owner, kept):
-                continue  # capacity has appeared, and it has not asked again yet
+                continue  # Capacity has appeared, and the gang has not retried yet.
             free = self.open_to(asks.owner, leaves.placement.grants)
             asked = self.asked(asks.owner, gone=(leaves.gang.name,))
             if isinstance(self._fill_in(free, asked, kept, gone=(leaves.gang.name,)), placements.Placement):
@@ -600,21 +595,21 @@ class Machine(machine_state.MachineState):
         return False
 
     def _fits_now(self, holding: holdings.Holding, gang: gangs.Gang, kept: Kept) -> bool:
-        """Return whether the pods that a gang lacks fit now, also on the devices that it keeps for lost ones."""
+        """Return whether a running gang's missing pods fit now, counting the devices of its lost pods as free."""
         free = self.open_to(gang, _not_kept(holding.placement, kept))
         return isinstance(self._fill_in(free, self.asked(gang), kept), placements.Placement)
 
     def _refill(self, holding: holdings.Holding, event: events.GangChanged, kept: Kept, now: float) -> bool:
-        """Keep some grants of a held gang and find the others.
+        """Allocate devices for a running gang's missing pods next to those in `kept`; return whether its allocation changed.
 
-        Without capacity the gang runs on with what stays if that is its minimum. If it is less, the gang is evicted where it fits
-        elsewhere as a whole; where it does not, it keeps its place, also on nodes that may come back.
+        Without capacity, a gang that still has its minimum size keeps running. A smaller one is evicted if it fits
+        elsewhere as a whole. Otherwise it keeps its allocation, including nodes that may come back.
         """
         gang, before = event.gang, holding.placement
         gone = _not_kept(before, kept)
         for grant in gone:
             self.snapshot.release(grant)
-        self.settle(gone)  # a device that was tainted meanwhile must not go to the replacement
+        self.settle(gone)  # A device that was tainted meanwhile must not go to the replacement.
         answer = self._fill_beside(before, event, kept) or self._fill(gang, kept, replacements.choices(before, kept))
         if isinstance(answer, reasons.Rejection):
             answer = self._fill_as_before(before, gang, kept, gone) or answer
@@ -633,7 +628,7 @@ class Machine(machine_state.MachineState):
             return True
         self.hold_again(gone)
         if not kept and holding.expires < math.inf:
-            # No pod has come to what was reserved for the gang as it was: it waits as it is now, without devices.
+            # No pod has used the reserved devices, so free them and queue the changed gang.
             self.release(gang.name)
             self.admit(gang, holding.number, now)
             return True
@@ -643,11 +638,11 @@ class Machine(machine_state.MachineState):
     def _fill_as_before(
         self, before: placements.Placement, gang: gangs.Gang, kept: Kept, gone: Sequence[snapshots.Grant]
     ) -> placements.Placement | None:
-        """Put new pods on the nodes of as many lost ones: the search goes role by role, and may miss a tight fit."""
+        """Try to place replacement pods on the nodes of the lost pods, since the role-by-role search can miss a tight fit."""
         if not kept or len(kept) + len(gone) != gang.size or any(role.places or role.followers for role in gang.roles):
             return None
         if {role.request.caps for role in gang.roles} != {role.request.caps for role in before.gang.roles}:
-            return None  # given places go before caps
+            return None  # Pinning the pods would override the changed caps.
         lost = iter(gone)
         former = replace(before, grants=tuple(kept[rank] if rank in kept else next(lost) for rank in range(gang.size)))
         bound = spread_placement.bound_to(self.scoring.topology, self.asked(gang), former)
@@ -655,16 +650,20 @@ class Machine(machine_state.MachineState):
         return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else None
 
     def _moves(self, gang: gangs.Gang, kept: Kept) -> bool:
-        """Return whether a gang that lacks pods is to start anew in another place. One without pods loses nothing by that."""
+        """Return whether a gang with missing pods should restart elsewhere as a whole.
+
+        It has to fit there, and must either allow a restart or have no running pods to lose.
+        """
         return not (kept and (gang.restart_is_futile or gang.waits_in_place)) and self._fits_elsewhere(gang, kept)
 
     def _fill_beside(
         self, before: placements.Placement, event: events.GangChanged, kept: Kept
     ) -> placements.Placement | None:
-        """Find devices that no pod has any more, for pods whose predecessors are still ending.
+        """Place replacement pods on other devices while the pods that they replace are still terminating.
 
-        None where the gang would lie farther apart: then it waits for its old devices, unless they are overdue. Where it
-        would only be slower, the place that it can have once these pods are gone is returned if that is faster.
+        Returns None if the gang would span a larger domain, so that it waits for its old devices unless
+        `event.overdue`. If it would only lose bandwidth, a faster placement that needs the terminating pods' devices is
+        preferred.
         """
         busy = [before.grants[rank] for rank in event.ending if rank < len(before.grants)]
         free = self.open_to(event.gang).copy() if busy else self.snapshot
@@ -682,7 +681,7 @@ class Machine(machine_state.MachineState):
         return replace(answer, gang=event.gang) if near else None
 
     def _preempt_one(self, event: events.GangChanged, kept: Kept, now: float) -> bool:
-        """Evict one gang for another that stands still without its missing pods; return whether one had to leave."""
+        """Preempt a single gang so that a gang below its minimum size gets its missing pods; return whether one was found."""
         if not (self.config.preempt and event.gang.preempts):
             return False
         for reason, weaker in capacity_search.victim_sets(event.gang, self.holders(now), shrink=self.config.shrink):
@@ -699,7 +698,7 @@ class Machine(machine_state.MachineState):
         return False
 
     def _may_keep(self, victim: victim_search.Running, gang: gangs.Gang, kept: Kept, now: float) -> int:
-        """Return how many pods an elastic victim can keep beside those that another gang lacks; 0 if it has to leave whole."""
+        """Return how many pods an elastic victim can keep while the missing pods of `gang` still fit; 0 for a full eviction."""
         elastic = self.holders(now).elastic(victim) if self.config.shrink else None
         sizes = elastic.sizes if elastic else ()
 
@@ -711,8 +710,8 @@ class Machine(machine_state.MachineState):
         return sizes[able - 1] if able else 0
 
     def _fits_elsewhere(self, gang: gangs.Gang, kept: Kept) -> bool:
-        """Return whether a gang fits as a whole when it gives back what it keeps."""
-        if engine.never(gang, self.scoring):  # `engine.fits` raises for a level that the fleet lacks
+        """Return whether the whole gang could be placed from scratch if the grants in `kept` were freed."""
+        if engine.never(gang, self.scoring):  # `engine.fits` raises for a level that the cluster lacks.
             return False
         free, asked = self.open_to(gang).copy(), self.asked(gang)
         bulk.release_all(free, tuple(kept.values()))
@@ -724,14 +723,14 @@ class Machine(machine_state.MachineState):
         return engine.fits(free, asked, self.scoring, self.tiers)
 
     def _fill(self, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]) -> Answer:
-        """Ask the engine for the pods of a gang that have lost their devices, or never had any."""
+        """Place the gang's pods that are not in `kept` on the capacity available to it, without allocating anything."""
         answer = self._fill_as_preferred(self.open_to(gang), gang, kept, chosen)
         return replace(answer, gang=gang) if isinstance(answer, placements.Placement) else answer
 
     def _fill_as_preferred(
         self, free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]
     ) -> Answer:
-        """Ask the engine for missing pods; the preferences of the gang decide as at its start, also among these pods."""
+        """Place a gang's missing pods in `free`, applying its soft constraints both to running pods and among the new ones."""
         answer = self._fill_beside_own(free, gang, kept, chosen)
         if not kept or isinstance(answer, reasons.Rejection):
             return answer
@@ -746,7 +745,7 @@ class Machine(machine_state.MachineState):
     def _fill_beside_own(
         self, free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]
     ) -> Answer:
-        """Ask the engine for missing pods, whose preferences count the pods that stay."""
+        """Place a gang's missing pods in `free`, with soft constraints that count only the pods that are already placed."""
         asked = self.asked(gang)
         answer = self._fill_in(free, asked, kept, chosen)
         if isinstance(answer, reasons.Rejection) or len(kept) == len(answer.grants):
@@ -776,7 +775,7 @@ class Machine(machine_state.MachineState):
         chosen: Mapping[int, int],
         answer: placements.Placement,
     ) -> placements.Placement:
-        """Return an answer for missing pods, or one without GPUs in MIG mode, or one with which the gang is faster."""
+        """Improve a placement of missing pods by avoiding MIG-enabled GPUs and by raising bandwidth, where possible."""
         if plain := plain_gpus.kept_to(self.scoring.topology, asked, answer, kept):
             other = self._fill_in(free, plain, kept, chosen)
             if plain_gpus.is_as_good(other, answer, self.scoring.topology) and self._is_as_even(kept, other, answer):
@@ -796,7 +795,7 @@ class Machine(machine_state.MachineState):
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
         gone: Collection[str] = (),
     ) -> Answer:
-        """Ask the engine for missing pods; new leaders need capacity for their followers, as at the start of the gang."""
+        """Place a gang's missing pods under its hard constraints. A new leader pod also needs capacity for its followers."""
         if any(role.followers for role in asked.roles):
             free, own = available, self.held_by_followers(asked)
             if own:
@@ -817,7 +816,10 @@ class Machine(machine_state.MachineState):
         now: float,
         keeps: tuple[int, ...] = (),
     ) -> None:
-        """Let a gang hold another placement, of which it holds the kept part already; `keeps` as in `effects.Refill`."""
+        """Switch a running gang to `placement`: allocate the grants that are not in `kept`, and emit `Refill`.
+
+        For `keeps`, see `effects.Refill`.
+        """
         new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
         self.take(placement.gang, [placement.grants[rank] for rank in new])
         followed = self.reservations.of(Purpose.FOLLOWERS).get(holding.gang.name)
@@ -835,7 +837,7 @@ class Machine(machine_state.MachineState):
             saved_at=holding.saved_at,
             hangs=holding.hangs,
         )
-        self.keep(changed, confirmed=True)  # it runs: nothing of it expires
+        self.keep(changed, confirmed=True)  # The gang is running, so its allocation must not expire.
         if new:
             self.recount_followers(placement.gang)
             self.reserve_for_followers(placement.gang, placement.grants, now)
@@ -898,7 +900,10 @@ class Machine(machine_state.MachineState):
         return True
 
     def _topology_changed(self, compiled: scorings.Scoring, now: float) -> bool:
-        """Move to another fleet: what is still there stays, by node name."""
+        """Switch to a new cluster topology, carrying allocations over by node name.
+
+        Gangs that lost devices are repaired or evicted, and waiting gangs that can no longer ever fit are rejected.
+        """
         before = self.scoring.topology
         self.scoring = compiled.assigned(self.scoring.assignment, self.scoring.ancestors)
         displaced = fleet_changes.carry_over(self, compiled.topology)
@@ -924,7 +929,7 @@ class Machine(machine_state.MachineState):
         self.foreign.move(self.snapshot, displaced.nodes)
         if self.calendar.entries:
             calendars.review(self)
-        for holding, kept in broken:  # once all others have what they hold
+        for holding, kept in broken:  # Only after all other gangs have their devices again.
             self._mend(holding, kept, now)
         possible = set()
         for entry in self.queue.in_order():
@@ -936,7 +941,7 @@ class Machine(machine_state.MachineState):
         return True
 
     def _renumber(self, devices: set[tuple[str, int]], before: topologies.Topology, changed: set[str]) -> None:
-        """Have some GPUs, by node and position, be the same ones in the present fleet."""
+        """Translate `devices`, a set of (node, GPU index) pairs, in place from the topology `before` to the current one."""
         fleet = self.scoring.topology
         for name in sorted(
             {name for name, _ in devices if name in changed and name in before.row and name in fleet.row}
@@ -947,9 +952,10 @@ class Machine(machine_state.MachineState):
             devices |= {(name, place.get(gpu, gpu)) for gpu in own}
 
     def _mend(self, holding: holdings.Holding, kept: dict[int, snapshots.Grant], now: float) -> None:
-        """Give a gang that runs other devices for those that are gone, beside what is left.
+        """Replace the devices that a running gang lost in a topology change.
 
-        Failing that, it is evicted if less than its minimum is left and it fits elsewhere as a whole; else the rest runs on.
+        If that fails, the gang is evicted when it is below its minimum size and fits elsewhere as a whole. Otherwise
+        its remaining pods keep running.
         """
         if kept and holding.expires == math.inf:
             gang, before = holding.counted(), dict(enumerate(holding.placement.choices))
@@ -957,7 +963,7 @@ class Machine(machine_state.MachineState):
             if isinstance(answer, placements.Placement):
                 self._exchange(holding, replace(answer, gang=holding.gang), kept, now)
                 return
-            # Whether a budget lets the rest go is known when the replacements are asked for.
+            # Whether a budget allows evicting the rest is only decided when the replacement pods arrive.
             stays = len(kept) >= gang.minimum or gang.name in self.budgets
             if stays or not self._fits_elsewhere(gang, kept):
                 self._run_on(holding, kept, now)
@@ -967,7 +973,7 @@ class Machine(machine_state.MachineState):
         self.requeue(holding, effects.Eviction.NODE_REMOVED, now)
 
     def _run_on(self, holding: holdings.Holding, kept: dict[int, snapshots.Grant], now: float) -> None:
-        """Let a gang hold what is left of it, its ranks closed up, until its other pods are asked for again."""
+        """Shrink a gang to its surviving pods in `kept`, renumbering their ranks, until replacements are requested."""
         keeps = tuple(sorted(kept))
         grants, picks = tuple(kept[rank] for rank in keeps), holding.placement.choices
         gang = gangs.left(holding.gang, keeps)
@@ -977,17 +983,17 @@ class Machine(machine_state.MachineState):
 
 
 def _not_kept(placement: placements.Placement, kept: Kept) -> list[snapshots.Grant]:
-    """Return the other grants of a placement. Two pods can have equal ones, so they are compared by identity."""
+    """Return the placement's grants that are not in `kept`, compared by identity because two pods can have equal grants."""
     stays = {id(grant) for grant in kept.values()}
     return [grant for grant in placement.grants if id(grant) not in stays]
 
 
 def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:
-    """Return whether a gang is the one that all these devices were reserved for, before its pods had a decision id."""
+    """Return whether `gang` differs from the fully allocated gang in `holding` only by having gained a decision ID."""
     whole = len(holding.placement.grants) == gang.size
     return whole and bool(gang.decision_id) and holding.gang == replace(gang, decision_id="")
 
 
 def _followers(gang: gangs.Gang) -> list[tuple[int, gangs.Followers | None]]:
-    """Return for each role how many leaders it has, and who follows them."""
+    """Return each role's pod count and its followers."""
     return [(role.count, role.followers) for role in gang.roles]

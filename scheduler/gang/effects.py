@@ -1,4 +1,4 @@
-"""What the machine wants done. The control loop carries these out in order; it decides nothing."""
+"""The decision machine's outputs. The control loop carries them out in order and makes no decisions itself."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -111,19 +111,19 @@ class Eviction(Enum):
     """
 
     def between(self, victim: gangs.Gang, successor: gangs.Gang) -> "Eviction":
-        """Return why a gang leaves for another: a tenant reclaims nothing from itself."""
+        """Return `PREEMPTED` if both gangs belong to one tenant, which cannot reclaim from itself, and otherwise this reason."""
         return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
 
 
 CHOSEN = (Eviction.PREEMPTED, Eviction.RECLAIMED, Eviction.FAIR_SHARE, Eviction.MOVED)
-"""For these another gang could have left: those leave that lose least."""
+"""The eviction reasons for which the victim is selected among several candidates, by least lost work."""
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Allocate, pin and release the whole gang on exactly these devices.
+    """Allocate the placement's devices, then pin and ungate all pods of the gang.
 
-    `decision` counts the machine's starts; `because` names the event that freed capacity or asked.
+    `decision` is the sequence number of this start, and `because` describes the triggering event.
     """
 
     gang: gangs.Gang
@@ -134,7 +134,7 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """The gang is queued; say why. Sent when it is first refused and when the reason is news, see `refusal_changes.is_news`."""
+    """Report why a gang waits. Emitted at the first rejection and when the reason changes; see `refusal_changes`."""
 
     gang: gangs.Gang
     rejection: reasons.Rejection
@@ -143,7 +143,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Reject:
-    """The gang can never run here: it is not queued."""
+    """Report that the gang can never run in this cluster. It is not queued."""
 
     gang: gangs.Gang
     rejection: reasons.Rejection
@@ -152,16 +152,21 @@ class Reject:
 
 @dataclass(frozen=True, slots=True)
 class Evict:
-    """Stop the gang's pods. It holds nothing any more and is queued again in its old place.
+    """Evict all pods of a gang. The machine has freed its devices, and requeues it at its former position.
 
-    `lost_gpu_s` are the GPU-seconds since its last checkpoint where it was chosen by them, else 0. `spared` says why it left
-    and not one that would lose less, "" where none would: those are more important (``priority``), a disruption budget
-    protects one (``budget``), one can't start elsewhere (``resident``), or they have no devices that would do (``place``).
-    Gangs that have neither quota for the other gang nor a node that it may use are not compared.
-
-    `requested` is set in the answer to `events.EvictionRequested`, whose `detail` it repeats. That gang backs off first.
-    So does one at its time limit: the program around the machine cancels it meanwhile, unless it is a service. `detail` is that
-    limit, or the name of the advance reservation that needs its nodes.
+    Attributes
+    ----------
+    lost_gpu_s : int
+        GPU-seconds since the last checkpoint, if the victim was chosen by lost work. Otherwise 0.
+    spared : str
+        Why gangs with less to lose were not chosen, or "" if there were none. They have a higher priority
+        (``priority``), have a disruption budget (``budget``), cannot start elsewhere (``resident``), or hold no
+        suitable devices (``place``). Only gangs with quota or nodes that the preemptor can use are compared.
+    requested : bool
+        Whether this answers `events.EvictionRequested`. Such a gang backs off before it is requeued. So does a gang at
+        its time limit, which the caller cancels meanwhile unless it is a service.
+    detail : str
+        The request's detail, the time limit, or the name of the advance reservation that needs the nodes.
     """
 
     gang: gangs.Gang
@@ -176,14 +181,14 @@ class Evict:
 
 @dataclass(frozen=True, slots=True)
 class GangName:
-    """A gang that the machine need not know: one whose bound pods have no devices can't be adopted."""
+    """A reference by name to a gang that the machine may not track, such as one whose bound pods have no devices."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class EvictPods:
-    """Stop some pods of a gang, given by UID. The gang keeps what it holds until `events.GangChanged` says otherwise."""
+    """Evict some pods of a gang, given by UID. The gang keeps its allocation until an `events.GangChanged` updates it."""
 
     gang: GangName
     pods: tuple[str, ...]
@@ -194,7 +199,7 @@ class EvictPods:
 
 @dataclass(frozen=True, slots=True)
 class Expire:
-    """A reservation was not confirmed in time: undo what was written. The gang is queued again."""
+    """Undo the API writes of a `Start` that was not confirmed in time. The gang is queued again."""
 
     gang: gangs.Gang
     placement: placements.Placement
@@ -203,18 +208,18 @@ class Expire:
 
 @dataclass(frozen=True, slots=True)
 class Refill:
-    """Some pods of a running gang get devices; the others keep theirs.
+    """Update a running gang's allocation: new pods get devices or some pods lose them, and the rest keep theirs.
 
     Attributes
     ----------
     placement : Placement
-        Of the whole gang.
+        The new placement of the whole gang.
     ranks : tuple of int
-        The pods that are new.
+        The ranks of the new pods.
     keeps : tuple of int
-        Where others have lost their devices and get none: the ranks that the pods of the gang had until now. Else ().
+        If the gang shrinks, the previous ranks of its remaining pods. Otherwise ().
     shrunk : Eviction or None
-        Why those others have to be stopped, where another gang gets their devices.
+        The reason to evict the removed pods, if another gang gets their devices.
     """
 
     gang: gangs.Gang
@@ -228,7 +233,7 @@ class Refill:
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """A gang that was found running holds what another holder has too: it is not followed as a gang."""
+    """Report that a running gang could not be adopted, because its devices are already allocated to another holder."""
 
     gang: gangs.Gang
     detail: str

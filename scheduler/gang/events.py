@@ -1,4 +1,4 @@
-"""Events: all that happens outside the machine reaches it as one of these, and nothing else does."""
+"""The decision machine's inputs. Everything that happens outside reaches the machine as one of these events."""
 
 from dataclasses import dataclass
 
@@ -11,20 +11,20 @@ from scheduler.snapshot import snapshots
 
 @dataclass(frozen=True, slots=True)
 class GangSubmitted:
-    """A gang asks for capacity.
+    """A new gang requests capacity.
 
     Attributes
     ----------
     waited_s : float
-        For how long it waited under earlier leaders: its place in the queue, and what is done for those that wait long,
-        outlast them.
+        How long it waited under earlier leaders, so that its position and starvation deadline survive a failover.
     queued_us : int
-        Its place among its equals, the lowest first; 0 for the last.
+        Its order among otherwise equal gangs, lowest first. 0 puts it last.
     lasts_s : float or None
-        The run time that was expected of it when it got its place. Its deadline follows from that for good; with 0,
-        from its size. With None, the machine judges anew each time that it queues the gang.
+        The run time estimate from when it was first queued, which fixes its starvation deadline. With 0, its size
+        determines the deadline. With None, the machine estimates again each time it queues the gang.
     instead_of : str
-        A gang that has kept devices for this one, whose name was not known. It ends, and this one has the first choice.
+        A placeholder gang that reserved devices before this gang had a name. The placeholder is removed, and this gang
+        is placed first.
     """
 
     gang: gangs.Gang
@@ -36,21 +36,21 @@ class GangSubmitted:
 
 @dataclass(frozen=True, slots=True)
 class GangCancelled:
-    """The gang is not wanted any more, whatever state it is in."""
+    """The gang was withdrawn, and is to be removed whether it is waiting or running."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class GangFinished:
-    """All pods of a running gang ended."""
+    """All pods of a running gang have finished."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """The control loop carried out a `Start`: the reservation became a running gang."""
+    """The control loop has carried out a `Start`, so the gang's allocation is confirmed and no longer expires."""
 
     name: str
 
@@ -65,14 +65,9 @@ class BindFailed:
 
 @dataclass(frozen=True, slots=True)
 class EvictionRequested:
-    """A gang, or some of its pods, can't go on for a cause that the machine does not model, such as a volume or a binding.
+    """A request to evict a gang or some of its pods, for a cause outside the machine such as a volume or a binding.
 
-    Attributes
-    ----------
-    detail : str
-        The particulars, for people.
-    pods : tuple of str or None
-        UIDs, if only these pods are affected; None for the whole gang.
+    `detail` is text for users. `pods` has the UIDs of the affected pods, or is None for the whole gang.
     """
 
     name: str
@@ -83,12 +78,9 @@ class EvictionRequested:
 
 @dataclass(frozen=True, slots=True)
 class Reconsidered:
-    """Other pods still use the devices of a `Start`, of which nothing is written yet; it may have others by now.
+    """A request to place a gang again, because other pods still use the devices of its `Start` and nothing is written yet.
 
-    Attributes
-    ----------
-    yielding : tuple of str
-        Less important gangs that have devices and no pods for them yet. They give them back, and wait too.
+    `yielding` names lower-priority gangs that hold devices but have no pods yet. They are requeued too.
     """
 
     name: str
@@ -97,26 +89,26 @@ class Reconsidered:
 
 @dataclass(frozen=True, slots=True)
 class Adopted:
-    """A gang has its devices already: it was found running, or its plan was found written.
+    """A gang already has devices, because it was found running or with a written plan, and the machine should track it.
 
-    A gang that holds devices is adopted anew when a pod that it had lost is back with its node.
+    A tracked gang is adopted again when a lost pod comes back with its node.
 
     Attributes
     ----------
     grants : tuple of Grant
-        By rank, rows of the fleet that the machine has now.
+        By rank, with the node indexes of the machine's current topology.
     confirmed : bool
-        False for a plan whose writes are not all known to be done.
+        False if the plan may not be completely written.
     holders : tuple of str
-        Under these names it was counted as `Occupied` until now; what they hold passes on to the gang, and to no other.
+        The names under which its pods were reported as `Occupied`. Their resources pass directly to the gang.
     crippled : bool
-        Whether it is what is left of a gang of which pods lost their devices: it gets others for them or leaves whole.
+        Whether some pods have lost their devices. The gang then gets replacements or is evicted as a whole.
     ran_s : float
-        For how long it has run already.
+        How long it has already run.
     waited_s, queued_us, lasts_s
-        How long ago it was submitted, and its place as in `GangSubmitted`: it has both again after an eviction.
+        As in `GangSubmitted`. They restore its queue position after an eviction.
     crowded : bool
-        Holders that are `Occupied` rightly have a part of what its grants hold. They count with what it leaves.
+        Whether `Occupied` holders legitimately overlap with its grants. They are then charged only for the rest.
     """
 
     gang: gangs.Gang
@@ -133,18 +125,18 @@ class Adopted:
 
 @dataclass(frozen=True, slots=True)
 class GangHidden:
-    """A gang runs and can't be adopted yet: until it is or ends, it counts for its tenant's quota and holds nothing itself.
+    """A running gang cannot be adopted yet. It counts against its tenant's quota, but has no allocation of its own.
 
-    Its devices are not published now, or are still those of a gang with which it shares a claim.
+    Its devices are not published at the moment, or still belong to a gang with which it shares a claim.
 
     Attributes
     ----------
     gang : Gang
-        With the pods that have devices.
+        Only the pods that have devices.
     held_as : tuple of str
-        Under these names it counts as `Occupied` meanwhile. Nodes may be reserved for a gang that fits once these are gone.
+        The names under which it is reported as `Occupied` meanwhile. Their nodes can be reserved for a waiting gang.
     ran_s : float
-        For how long it has run already.
+        How long it has already run.
     """
 
     gang: gangs.Gang
@@ -154,21 +146,19 @@ class GangHidden:
 
 @dataclass(frozen=True, slots=True)
 class GangChanged:
-    """A gang asks for other pods than before: fewer, more, or some in the place of others that are gone.
+    """A gang's pods have changed: some were added, removed or replaced.
 
     Attributes
     ----------
-    gang : Gang
-        As it is now.
     stays : tuple of int
-        For each rank of a running gang the rank that the same pod had before, -1 for a pod that needs devices; longer or
-        shorter than the gang is a fault of the caller. Not read for a gang that waits.
+        For each rank of the changed gang, the pod's previous rank, or -1 if it needs devices. The length must equal the
+        gang's size. Ignored for a waiting gang.
     ending : tuple of int
-        Ranks that the gang had before whose devices an ending pod still has.
+        The previous ranks whose devices are still used by terminating pods.
     overdue : bool
-        They were waited for too long: any other devices will do.
+        Whether the wait for the terminating pods has timed out, so that any other devices are acceptable.
     evicts : bool
-        Other gangs leave for the new pods as they would for a gang that waits.
+        Whether the new pods may preempt other gangs, as a waiting gang would.
     """
 
     gang: gangs.Gang
@@ -180,27 +170,26 @@ class GangChanged:
 
 @dataclass(frozen=True, slots=True)
 class Occupied:
-    """A pod or claim that belongs to no gang of ours holds something on a node.
+    """A holder outside Muster's gangs, such as a pod, a claim or a device taint, uses resources on a node.
 
     Attributes
     ----------
     holder : str
-        Its name; what it held before is forgotten.
+        The holder's name. This event replaces any earlier one for the name.
     use : Grant
-        What it holds; the row in it is not read.
+        The resources used. Its node index is ignored.
     device_taints : tuple of Taint
-        The taints that close it, if no pod holds it: a gang that tolerates all of them may have it.
+        Set if only taints block the devices. A gang that tolerates them all may use the devices.
     waits : int or None
-        The priority of a pod that does not run yet, and for which kube-scheduler frees capacity there: a gang that is more
-        important may have it.
+        The priority of a pending pod that is nominated to the node. A higher-priority gang may take its capacity.
     yields : int or None
-        The priority of a pod that runs and has no devices: kube-scheduler preempts it for a higher-priority one.
+        The priority of a running pod without devices, which kube-scheduler can preempt.
     profile : str
-        The MIG profile of a partition that taints close: partitions of other profiles may have its slices.
+        The MIG profile of a tainted partition. Partitions of other profiles may use its slices.
     also_there : tuple of (holder, node)
-        More holders of which all that is true, each on its own node: a burst of pods is one event.
+        More holders with the same values, so that a burst of pods needs only one event.
     member_of : str
-        The gang with which a pod without devices leaves, such as a head; "" for none.
+        For a pod without devices, such as a Ray head, the gang that it is evicted with, or "".
     """
 
     holder: str
@@ -216,20 +205,14 @@ class Occupied:
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """A holder that is no gang of ours is being deleted: what it holds is about to be free."""
+    """A holder reported as `Occupied` is terminating, so its resources will soon be free."""
 
     holder: str
 
 
 @dataclass(frozen=True, slots=True)
 class Vacated:
-    """A holder that is no gang of ours is gone.
-
-    Attributes
-    ----------
-    also_gone : tuple of str
-        More such holders: the queue is served once for all.
-    """
+    """A holder reported as `Occupied` is gone. `also_gone` lists more, so that one scheduling pass covers them all."""
 
     holder: str
     also_gone: tuple[str, ...] = ()
@@ -237,12 +220,10 @@ class Vacated:
 
 @dataclass(frozen=True, slots=True)
 class NodeCordoned:
-    """Nothing new on this node; what runs there stays.
+    """A node became unschedulable. Its running pods stay.
 
-    Attributes
-    ----------
-    entrance : tuple of Taint
-        The taints that close it, if nothing else does: pods may come that tolerate them by name (`Admission.enters`).
+    `entrance` is set if taints are the only cause. Pods that tolerate them by key may still use the node; see
+    `Admission.enters`.
     """
 
     node: str
@@ -251,14 +232,14 @@ class NodeCordoned:
 
 @dataclass(frozen=True, slots=True)
 class NodeUncordoned:
-    """The node takes pods again."""
+    """The node is schedulable again."""
 
     node: str
 
 
 @dataclass(frozen=True, slots=True)
 class NodeFailed:
-    """The node is gone with everything on it."""
+    """A node failed, so every gang with a pod on it must be evicted."""
 
     node: str
 
@@ -272,12 +253,10 @@ class NodeRepaired:
 
 @dataclass(frozen=True, slots=True)
 class BudgetsChanged:
-    """Evicting a gang now would break so many PodDisruptionBudgets.
+    """Updates the number of PodDisruptionBudgets (`broken`) that evicting the named gang would violate.
 
-    Attributes
-    ----------
-    cover : tuple of (str, int)
-        Budgets that are about pods of the gang, with how many of them count; several gangs may use one up together.
+    `cover` lists each budget that selects pods of the gang, with the number of those pods. Several gangs can use up one
+    budget together.
     """
 
     name: str
@@ -287,7 +266,7 @@ class BudgetsChanged:
 
 @dataclass(frozen=True, slots=True)
 class BudgetAllows:
-    """So many pods of a PodDisruptionBudget may go now."""
+    """Updates the number of disruptions that a PodDisruptionBudget currently allows."""
 
     budget: str
     pods: int
@@ -295,7 +274,7 @@ class BudgetAllows:
 
 @dataclass(frozen=True, slots=True)
 class CheckpointWritten:
-    """A running gang can go on from what it had done so many seconds ago."""
+    """A running gang wrote a checkpoint `ago_s` seconds ago, so an eviction loses only the work since then."""
 
     name: str
     ago_s: float = 0.0
@@ -303,7 +282,7 @@ class CheckpointWritten:
 
 @dataclass(frozen=True, slots=True)
 class GangEnding:
-    """All pods of a running gang are being deleted and nothing says that others will come, or that is so no more."""
+    """Sets or clears the state in which all pods of a running gang are terminating and no replacements are expected."""
 
     name: str
     ending: bool = True
@@ -311,7 +290,10 @@ class GangEnding:
 
 @dataclass(frozen=True, slots=True)
 class GangHangs:
-    """A running gang may not leave for now, or it may again: its pods would not end if deleted, or its cooldown lasts."""
+    """Sets or clears a running gang's temporary exemption from preemption.
+
+    A gang is exempt while its pods would not terminate if deleted, and during its cooldown.
+    """
 
     name: str
     hangs: bool = True
@@ -319,19 +301,17 @@ class GangHangs:
 
 @dataclass(frozen=True, slots=True)
 class FollowersAwaited:
-    """The leaders of an adopted gang may still get followers: nodes are reserved for these as if it had started here."""
+    """A request to reserve nodes for the follower pods that the leader pods of an adopted gang are still expected to get."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceFailed:
-    """One GPU is unusable.
+    """A GPU became unusable.
 
-    Attributes
-    ----------
-    evict : bool
-        Gangs that hold part of it leave. Otherwise they keep it, no other gang gets it, and it fails when it is free.
+    With `evict`, the gangs that use it are evicted. Otherwise they keep it, no other gang gets it, and it is marked as
+    failed once it is free.
     """
 
     node: str
@@ -349,34 +329,28 @@ class DeviceRepaired:
 
 @dataclass(frozen=True, slots=True)
 class TopologyChanged:
-    """The fleet itself changed. Gangs keep their devices by node name; what is gone is replaced, or the gang evicted."""
+    """The cluster's nodes or devices changed. Gangs that lost devices get replacements or are evicted."""
 
     scoring: scorings.Scoring
 
 
 @dataclass(frozen=True, slots=True)
 class QuotasChanged:
-    """Tenants have other quotas from now on; what runs is not touched."""
+    """Replaces the tenants' quotas. Running gangs are not affected."""
 
     quotas: tuple[queue_config.Quota, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PoliciesChanged:
-    """Other scoring policies apply from now on; what runs is not touched."""
+    """Replaces the scoring policies. Running gangs are not affected."""
 
     assignment: scoring_policies.Assignment
 
 
 @dataclass(frozen=True, slots=True)
 class CalendarChanged:
-    """These are all advance reservations from now on, the oldest first.
-
-    Attributes
-    ----------
-    epoch_s : float
-        Seconds since 1970 when the machine's time was 0.
-    """
+    """Replaces the full list of advance reservations, oldest first. `epoch_s` is the Unix time at machine time 0."""
 
     reservations: tuple[advance_reservations.AdvanceReservation, ...]
     epoch_s: float = 0.0
@@ -384,33 +358,33 @@ class CalendarChanged:
 
 @dataclass(frozen=True, slots=True)
 class TenantsChanged:
-    """These are all Tenant objects from now on; what runs is not touched."""
+    """Replaces the full list of Tenant objects. Running gangs keep their devices."""
 
     tenants: tuple[specs.Tenant, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PastUseRestored:
-    """What tenants borrowed under earlier leaders."""
+    """Restores the tenants' borrowing history for fair sharing, as saved by earlier leaders."""
 
     known: tuple[fair_shares.PastUse, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class RunTimesRestored:
-    """How long gangs ran under earlier leaders."""
+    """Restores the history of gang run times, as saved by earlier leaders."""
 
     known: tuple[run_times.KnownRuns, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed: reservations start and expire by it, and gangs reach their time limits."""
+    """A timer event, on which reservations start or expire, back-offs end and time limits are checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueueAged:
-    """The queue is to be served though nothing has happened: see `Machine.ages_at`."""
+    """Triggers a scheduling pass because a starvation deadline or a reservation's time has come; see `Machine.ages_at`."""
 
 
 Event = (

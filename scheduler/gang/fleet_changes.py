@@ -1,4 +1,4 @@
-"""Moves what is held to another fleet. The work follows the nodes that have changed."""
+"""Carries allocations over to a changed cluster topology, redoing only the nodes that changed."""
 
 from dataclasses import dataclass
 
@@ -10,14 +10,10 @@ from scheduler.snapshot import bulk, topologies
 
 @dataclass(frozen=True, slots=True)
 class Displaced:
-    """What has to be taken again in the new fleet.
+    """The gangs and nodes whose allocations must be applied again after a topology change.
 
-    Attributes
-    ----------
-    gangs : list of Holding
-        In the order of their starts. They have the rows of the old fleet, and nothing of them is in the snapshot.
-    nodes : set of str
-        Those that came, went or changed, and those on which foreign pods lack something; all of them is free.
+    `gangs` are in start order, still have the old node indexes, and are absent from the new snapshot. `nodes` were
+    added, removed, changed or overcommitted by foreign pods, and are entirely free in the new snapshot.
     """
 
     gangs: list[holdings.Holding]
@@ -25,7 +21,10 @@ class Displaced:
 
 
 def carry_over(state: machine_state.MachineState, fleet: topologies.Topology) -> Displaced:
-    """Give a machine the snapshot of another fleet, in which the nodes that have not changed keep their occupancy."""
+    """Rebuild the machine's snapshot for a new topology, keeping the allocations on unchanged nodes.
+
+    Returns the gangs and nodes that the caller must allocate again.
+    """
     before = state.snapshot.topology
     source = topologies.unchanged_rows(before, fleet.nodes)
     source[[fleet.row[node] for node in state.foreign.short if node in fleet.row]] = -1

@@ -1,7 +1,7 @@
-"""What pods that are no gangs of ours hold: kube-scheduler's own, daemons, and devices that must not be given out.
+"""Accounts for resources used outside Muster's gangs, by "holders": ordinary pods, DaemonSets and tainted devices.
 
-They do not ask: they hold. Where the cluster says that two hold the same, the first keeps it here and the others have
-what is left, until it is free.
+Holders are observed, not scheduled. If two claim the same resource, the first is charged for it, and the other gets
+only the remainder until it is free.
 """
 
 import functools
@@ -16,27 +16,18 @@ from scheduler.model import devices, gangs, node_admission
 from scheduler.snapshot import bulk, plugin_gpus, snapshots
 
 DETACHING = "detaching"
-"""Kind of the holders that are volumes which no pod of their node uses any more."""
+"""The name prefix of holders that represent attached volumes which no pod on the node uses any more."""
 
 COMING = "daemon"
-"""Kind of the holders that stand in for pods which DaemonSets are about to make."""
+"""The name prefix of holders that represent pods which a DaemonSet is about to create."""
 
 
 @dataclass(frozen=True, slots=True)
 class ForeignPod:
-    """One holder.
+    """The resources that one pod, claim or device taint outside Muster's gangs uses on a node.
 
-    Attributes
-    ----------
-    taken : Grant or None
-        What of `wanted` could be taken, None on a node that the fleet does not have. It may have the node's row
-        in an earlier fleet; `ForeignPods.taken` has the present one.
-    taints : tuple of Taint
-        The taints that close it, if no pod holds it.
-    waits : int or None
-        The priority of a pod that does not run yet: what is reserved for it is open to gangs that are more important.
-    yields : int or None
-        The priority of a pod that kube-scheduler may preempt for a higher-priority one.
+    `taken` is the part of `wanted` that is charged to the snapshot, or None if the node is not in the topology. Its
+    node index may be stale, so use `ForeignPods.taken`. For the other fields, see `events.Occupied`.
     """
 
     node: str
@@ -47,30 +38,30 @@ class ForeignPod:
     yields: int | None = None
 
     def having(self, taken: snapshots.Grant | None, yields: int | None) -> "ForeignPod":
-        """Return a changed copy; `replace` is too slow for every pod of the cluster."""
+        """Return a copy with new `taken` and `yields`. `replace` is too slow to call for every pod in the cluster."""
         return ForeignPod(self.node, self.wanted, taken, self.taints, self.waits, yields)
 
 
 @dataclass(slots=True, eq=False)
 class ForeignPods:
-    """All holders, in the order in which they came.
+    """Tracks the pods, claims and device taints outside Muster's gangs ("holders"), and charges them to the snapshot.
 
     Attributes
     ----------
     short : set of str
-        Nodes on which a holder could not have all that it holds.
+        Overcommitted nodes, on which a holder could not be charged in full.
     ending : set of str
-        Holders that are being deleted.
+        Terminating holders.
     waiting : set of str
-        Holders that do not run yet.
+        Pending pods that are nominated to a node.
     profiles : dict of holder to str
-        Tainted partitions, with their MIG profiles.
+        The MIG profile of each tainted partition.
     _tainted : set of str
-        Holders that are taints.
+        Holders that represent device taints.
     _rows : dict of node to int
-        In the fleet of the last `move`.
+        Node indexes in the topology of the last `move`.
     members : dict of holder to str
-        Pods without devices, with the gangs that they leave with.
+        For pods without devices, the gang that they are evicted with.
     """
 
     short: set[str] = field(default_factory=set)
@@ -88,7 +79,6 @@ class ForeignPods:
         return len(self._by_holder)
 
     def copy(self) -> "ForeignPods":
-        """Return holders of their own."""
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
         more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)
@@ -96,7 +86,7 @@ class ForeignPods:
 
     @property
     def least(self) -> float:
-        """Return the lowest priority of those that kube-scheduler may preempt for others; infinite for none."""
+        """The lowest priority among the foreign pods that kube-scheduler can preempt, or infinity."""
         return min(self._yields, default=math.inf)
 
     def put(
@@ -108,7 +98,7 @@ class ForeignPods:
         taints: tuple[node_admission.Taint, ...] = (),
         waits: int | None = None,
     ) -> bool:
-        """Note what a holder has; return whether capacity may have appeared."""
+        """Add or update a holder and charge its resources to the snapshot; return whether capacity may have been freed."""
         before = self._by_holder.get(holder)
         pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, waits)
         if before is not None and replace(before, taken=None, yields=None) == pod:
@@ -122,7 +112,7 @@ class ForeignPods:
         if waits is not None:
             self.waiting.add(holder)
         if self.waiting and not self.waiting.isdisjoint(self._by_node[node]):
-            self.leave(snapshot, node)  # those that run have theirs first
+            self.leave(snapshot, node)  # Running pods are charged before nominated ones.
             self.enter(snapshot, node)
         else:
             self._take(snapshot, holder)
@@ -133,9 +123,9 @@ class ForeignPods:
     def put_running(
         self, snapshot: snapshots.Snapshot, places: Sequence[tuple[str, str]], use: snapshots.Grant, yields: int | None
     ) -> list[tuple[str, str]]:
-        """Do as `put` and `rank` for many new pods that run and hold the same; return the holders and nodes that are left.
+        """Add many new running pods with identical requests in bulk; return the (holder, node) pairs that still need `put`.
 
-        Only nodes on which the order does not matter are served: all of these pods fit, and none waits there.
+        Only nodes where order does not matter are handled: all the pods fit, and no pod is nominated there.
         """
         if len(places) < bulk.FEW or not _is_plain(use) or use.node or min(use.cpu_milli, use.memory_mib, use.pods) < 0:
             return list(places)
@@ -159,7 +149,7 @@ class ForeignPods:
         return left
 
     def rank(self, holder: str, yields: int | None) -> None:
-        """Note the priority of a holder that kube-scheduler may preempt for higher-priority pods, None for one that stays."""
+        """Record the priority at which kube-scheduler can preempt a holder, or None if it cannot."""
         pod = self._by_holder[holder]
         if pod.yields != yields:
             self._count(pod.yields, -1)
@@ -167,19 +157,19 @@ class ForeignPods:
             self._by_holder[holder] = pod.having(pod.taken, yields)
 
     def narrow(self, holder: str, profile: str) -> None:
-        """Note that a holder keeps its slices from partitions of one MIG profile only; "" for one that keeps them from all."""
+        """Record that a tainted partition blocks only partitions of the given MIG profile. With "", it blocks all."""
         if profile:
             self.profiles[holder] = profile
 
     def join(self, holder: str, gang: str) -> None:
-        """Note with which gang a holder leaves; "" for none."""
+        """Record the gang together with which a holder is evicted, or clear it with ""."""
         if gang:
             self.members[holder] = gang
         else:
             self.members.pop(holder, None)
 
     def of_other_profiles(self, gang: gangs.Gang) -> set[str]:
-        """Return the tainted partitions that keep nothing from a gang: it asks for partitions, and none of their profile."""
+        """Return the tainted MIG partitions that a gang can ignore because it requests only other profiles."""
         if not self.profiles:
             return set()
         asked = [pod for role in gang.roles for pod in (role.request, *role.request.alternatives) if pod.mig]
@@ -187,22 +177,21 @@ class ForeignPods:
         return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
     def _count(self, yields: int | None, change: int) -> None:
-        """Count the holders of a priority that leave for others."""
+        """Add `change` to the number of preemptible holders with priority `yields`."""
         if yields is not None:
             self._yields[yields] += change
             if not self._yields[yields]:
                 del self._yields[yields]
 
     def end(self, holder: str) -> None:
-        """Note that a holder is being deleted."""
+        """Mark a holder as terminating."""
         if holder in self._by_holder:
             self.ending.add(holder)
 
     def yielding(self, tolerations: Sequence[node_admission.Toleration], priority: int) -> set[str]:
-        """Return the holders that keep nothing from a gang: taints that it tolerates, and lower-priority pods that wait.
+        """Return the holders whose resources a gang may use: tolerated device taints, and lower-priority nominated pods.
 
-        kube-scheduler counts the pods for which it frees capacity on a node where they are as important as the pod that it
-        places, or more so.
+        kube-scheduler likewise only counts nominated pods of equal or higher priority.
         """
         wanted = node_admission.Admission(tolerations=tuple(tolerations))
         tainted = self._tainted if tolerations else ()
@@ -210,7 +199,7 @@ class ForeignPods:
         return {*tolerated, *(holder for holder in self.waiting if (self._by_holder[holder].waits or 0) < priority)}
 
     def closed_gpus(self, tolerations: Sequence[node_admission.Toleration]) -> Iterator[tuple[str, int]]:
-        """Yield the whole GPUs that taints close to pods with some tolerations, each with its node."""
+        """Yield (node, GPU index) for each whole GPU with a device taint that `tolerations` do not tolerate."""
         wanted = node_admission.Admission(tolerations=tuple(tolerations))
         for pod in (self._by_holder[holder] for holder in sorted(self._tainted)):
             if not (pod.wanted.partitions or wanted.tolerates(pod.taints)):
@@ -218,17 +207,17 @@ class ForeignPods:
                 yield from ((pod.node, gpu) for gpu in range(mask.bit_length()) if mask >> gpu & 1)
 
     def preemptible(self, nodes: Iterable[str], priority: int) -> set[str]:
-        """Return the holders on some nodes that kube-scheduler may preempt for a pod of a priority."""
+        """Return the holders on `nodes` that kube-scheduler can preempt for a pod of the given priority."""
         there = (holder for node in nodes for holder in self._by_node.get(node, ()))
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
         return {holder for holder, own in yields if own is not None and own < priority}
 
     def ends_on(self, node: str) -> bool:
-        """Return whether a holder on a node is being deleted."""
+        """Return whether any holder on the node is terminating."""
         return not self.ending.isdisjoint(self._by_node.get(node, ()))
 
     def is_overfull(self, node: str) -> bool:
-        """Return whether holders on a node lack something beside devices, even when those that end now are gone."""
+        """Return whether foreign pods overcommit the node's non-device resources, even without the terminating pods."""
         lacking = Counter[str]()
         for holder in self._by_node.get(node, ()) if node in self.short else ():
             pod = self._by_holder[holder]
@@ -239,10 +228,10 @@ class ForeignPods:
     def crowding(
         self, snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, counts: Callable[[str], bool]
     ) -> frozenset[str]:
-        """Return the holders for which a node lacks something of a gang's grant, even when those that end now are gone.
+        """Return the foreign pods that have taken the CPU, memory or other capacity that a gang's grant needs on its node.
 
-        They have taken what was meant for the gang, and kube-scheduler preempts none of them for it. `counts` says which
-        holders may be such.
+        Pods that are terminating, that kube-scheduler would preempt for the gang, or that `counts` rejects are ignored.
+        The result is empty if the grant fits.
         """
         node = snapshot.topology.nodes[grant.node].name
         if node not in self.short:
@@ -264,9 +253,9 @@ class ForeignPods:
     def without(
         self, snapshot: snapshots.Snapshot, gone: Collection[str], given_back: Sequence[snapshots.Grant] = ()
     ) -> snapshots.Snapshot:
-        """Return a snapshot as it is without some holders, and with what gangs give back; a copy where that differs.
+        """Return the snapshot as it would be with the holders in `gone` and the grants in `given_back` freed.
 
-        What they leave goes first to other holders that could not have all that they hold.
+        The input is not modified. On overcommitted nodes, the remaining holders get the freed resources first.
         """
         grants = [*given_back, *self._all_taken(sorted(gone))]
         if not grants:
@@ -283,7 +272,7 @@ class ForeignPods:
         return free
 
     def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
-        """Forget a holder; return whether capacity may have appeared."""
+        """Remove a holder and free its resources in the snapshot; return whether it had any."""
         taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
         self.ending.discard(holder)
         self.waiting.discard(holder)
@@ -302,7 +291,7 @@ class ForeignPods:
         return taken is not None
 
     def taken(self, holder: str) -> snapshots.Grant | None:
-        """Return what a holder has on the snapshot now."""
+        """Return the grant that is currently charged to the snapshot for a holder, or None."""
         pod = self._by_holder.get(holder)
         if pod is None or pod.taken is None:
             return None
@@ -311,7 +300,7 @@ class ForeignPods:
         return pod.taken
 
     def gpus_on(self, node: str, in_use: bool = False) -> int:
-        """Return the mask of the GPUs that the holders on a node have; with `in_use` without those that only a taint has."""
+        """Return the bitmask of a node's GPUs that holders occupy. With `in_use`, omit GPUs that are only tainted."""
         holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
         return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
 
@@ -319,28 +308,28 @@ class ForeignPods:
         return filter(None, map(self.taken, holders))
 
     def settle(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Something became free on a node: those who could not have all try again."""
+        """Charge the holders of an overcommitted node again, after resources on it were freed."""
         if node in self.short:
             self.leave(snapshot, node)
             self.enter(snapshot, node)
 
     def leave(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Give everything on a node back, to be taken again by `enter`."""
+        """Temporarily remove the charges of a node's holders from the snapshot, until `enter` restores them."""
         for holder in self._by_node.get(node, ()):
             if (taken := self.taken(holder)) is not None:
                 snapshot.release(taken)
                 self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
 
     def enter(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Take what is held on a node, as far as it is free."""
+        """Charge a node's holders to the snapshot, as far as their resources are free."""
         self.short.discard(node)
         for holder in self._in_turn(node):
             self._take(snapshot, holder)
 
     def move(self, snapshot: snapshots.Snapshot, nodes: Collection[str] | None = None) -> None:
-        """Go on in the snapshot of another fleet, in which nothing is taken yet on some `nodes`, or on any.
+        """After a topology change, charge the holders on `nodes` (by default all) to the new snapshot.
 
-        Those that are `short` have to be among them.
+        `nodes` must have no holders charged yet, and must include all nodes in `short`.
         """
         short, self.short, self._rows = self.short, set(), snapshot.topology.row
         for node in self._by_node if nodes is None else sorted(self._by_node.keys() & nodes):
@@ -350,9 +339,9 @@ class ForeignPods:
                 self._take(snapshot, holder)
 
     def _take_together(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
-        """Take again what the holders without devices had on a node, if the order does not matter; return the others.
+        """Charge a node's holders without devices as one summed grant, if order does not matter; return the uncharged ones.
 
-        Most pods of a cluster are such. One by one they would take many seconds whenever a node comes or goes.
+        Most pods have no devices. Charging them one by one would take many seconds whenever a node is added or removed.
         """
         plain, others = [], []
         for holder in holders:
@@ -372,11 +361,11 @@ class ForeignPods:
         return others
 
     def grants(self) -> Iterator[snapshots.Grant]:
-        """Yield what is taken."""
+        """Yield the grants that are charged to the snapshot for all holders."""
         return self._all_taken(self._by_holder)
 
     def _in_turn(self, node: str) -> list[str]:
-        """Return the holders on a node: those that run as they came, then those that wait, the most important first."""
+        """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority."""
         holders = list(self._by_node.get(node, ()))
         if not self.waiting.isdisjoint(holders):
             waits = {holder: self._by_holder[holder].waits for holder in holders}
@@ -396,19 +385,19 @@ class ForeignPods:
 
 
 def _on_row(grant: snapshots.Grant, row: int) -> snapshots.Grant:
-    """Return a grant on another node; `replace` is too slow for every pod of the cluster."""
+    """Return a copy of `grant` with node index `row`. `replace` is too slow to call for every pod in the cluster."""
     if _is_plain(grant):
         return snapshots.Grant(row, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
     return replace(grant, node=row)
 
 
 def _amounts(grant: snapshots.Grant) -> Counter[str]:
-    """Return what a grant takes of its node beside devices."""
+    """Return a grant's non-device resources by name: CPU, memory, pod slots and others."""
     return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
 
 
 def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
-    """Return grants without devices as one."""
+    """Sum grants without devices into one grant on node `row`."""
     resources = Counter[str]()
     for name, amount in (each for grant in grants for each in grant.resources):
         resources[name] += amount
@@ -422,13 +411,13 @@ def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
 
 
 def _take(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
-    """Take what is free of a grant; return that."""
+    """Allocate the part of `wanted` that is free, even on an unschedulable node, and return that part."""
     row = wanted.node
     up = bool(snapshot.up[row])
     if not up:
         snapshot.set_up(row, True)
     possible = _possible(snapshot, wanted)
-    snapshot.hold(possible)  # gangs that run may have more CPU than the node has left
+    snapshot.hold(possible)  # Running gangs may already overcommit the node's CPU.
     if not up:
         snapshot.set_up(row, False)
     return possible
@@ -478,7 +467,7 @@ def _is_plain(grant: snapshots.Grant) -> bool:
 
 
 def _share(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> int:
-    """Return how much of each GPU is taken: of a single one what is left of it."""
+    """Return the thousandths of each GPU to charge for a grant. For a single GPU, this is capped at the free amount."""
     if len(wanted.gpus) != 1 or wanted.partitions or wanted.gpus[0] >= int(snapshot.topology.gpus[wanted.node]):
         return wanted.milli
     return min(wanted.milli, int(snapshot.gpu_free[wanted.node, wanted.gpus[0]]))
@@ -489,7 +478,7 @@ def _free(snapshot: snapshots.Snapshot, row: int, gpu: int, milli: int) -> bool:
 
 
 def _partitions(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> tuple[tuple[int, int], ...]:
-    """Return what is free of the partitions, each beside those before it."""
+    """Return the free MIG slices of the grant's partitions, as (GPU, slice mask) pairs that do not overlap."""
     used: dict[int, int] = {}
     free = []
     for gpu, slices in wanted.partitions:

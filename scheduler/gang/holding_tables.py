@@ -1,6 +1,6 @@
-"""What the expected ends of gangs rest on, read once from each gang that holds devices.
+"""A columnar cache of the data from which the end times of running gangs are estimated.
 
-Reading it anew from thousands of gangs would take longer than all the rest of an answer.
+Reading it from thousands of gangs for each forecast would take longer than the rest of the forecast.
 """
 
 import itertools
@@ -17,24 +17,18 @@ Floats = NDArray[np.float64]
 Ints = NDArray[np.int64]
 
 GONE = 8
-"""A table drops the holdings that are gone once they are more than one for so many that are held."""
+"""A table is compacted once it has more than one stale row for every `GONE` live rows."""
 
 Asks = tuple[str, str, float, int]
-"""Tenant, template, declared run time and GPUs: gangs that have these in common have one run time."""
+"""Tenant, template, declared run time and GPU count. Gangs with the same key have the same run time estimate."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Table:
-    """What was read of holdings: a column for each of their fields that counts.
+    """An immutable table of running gangs, with the columns that are needed to estimate their end times.
 
-    Attributes
-    ----------
-    rows : mapping of Holding to int
-        They are told apart by identity.
-    alike : ndarray of int64
-        Number of what the gang asks for.
-    asks : mapping of Asks to Gang
-        One gang for each of these numbers, in their order.
+    `rows` maps each holding, by identity, to its row. `asks` has one example gang for each distinct `Asks` key, and
+    `alike` is each row's index into it.
     """
 
     rows: Mapping[holdings.Holding, int] = field(default_factory=dict)
@@ -48,12 +42,12 @@ class Table:
         return np.fromiter(map(self.rows.get, held, itertools.repeat(-1)), np.int64, len(held))
 
     def with_all(self, new: Sequence[holdings.Holding]) -> "Table":
-        """Return a table that has some more holdings."""
+        """Return a new table with rows appended for the holdings in `new`."""
         own = [_asks(holding.gang) for holding in new]
         asks = {
             **self.asks,
             **dict(zip(own, (holding.gang for holding in new), strict=True)),
-        }  # earlier ones keep their numbers
+        }  # Existing keys keep their indexes.
         numbers = {each: number for number, each in enumerate(asks)}
         return Table(
             {**self.rows, **{holding: row for row, holding in enumerate(new, len(self.rows))}},
@@ -64,7 +58,7 @@ class Table:
         )
 
     def only(self, held: Sequence[holdings.Holding], rows: Ints) -> "Table":
-        """Return a table of some of its holdings, which are in these rows."""
+        """Return a compacted table with only the holdings in `held`, whose current rows are `rows`."""
         numbers, alike = np.unique(self.alike[rows], return_inverse=True)
         every = list(self.asks.items())
         asks = dict(every[number] for number in numbers.tolist())
@@ -74,15 +68,12 @@ class Table:
 
 @dataclass(slots=True, eq=False)
 class Memory:
-    """The table of the latest question to a machine or its copies, which share it.
-
-    It is replaced, never changed, so that several threads may ask.
-    """
+    """Caches the latest `Table` for a machine and its copies. The table is replaced, never mutated, for thread safety."""
 
     table: Table = field(default_factory=Table)
 
     def read(self, held: Sequence[holdings.Holding]) -> tuple[Table, Ints]:
-        """Return a table that has some holdings, and their rows."""
+        """Update the cached table to cover `held`, and return it with the row of each holding."""
         table = self.table
         rows = table.find(held)
         new = np.flatnonzero(rows < 0)

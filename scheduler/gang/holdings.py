@@ -1,4 +1,4 @@
-"""The gangs that hold devices, reserved or running, found by name, by node and by expiry."""
+"""The gangs that hold devices, whether reserved or running, indexed by name, node and expiry."""
 
 import bisect
 import math
@@ -10,35 +10,33 @@ from scheduler.placement import placements
 from scheduler.snapshot import snapshots, topologies
 
 BELOW_ALL = 1 << 33
-"""More than any two priorities differ."""
+"""An offset larger than the difference between any two priorities."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Holding:
-    """One gang with its devices.
+    """A gang and the devices allocated to it.
 
     Attributes
     ----------
     number : int
-        Its place among the submissions, kept for the case that it is queued again.
+        Its submission sequence number, used again if it is requeued.
     decision : int
-        Number of the start that gave it the devices.
+        The sequence number of the decision that allocated the devices.
     expires : float
-        When an unconfirmed reservation falls; infinite once confirmed.
+        When the allocation is rolled back unless confirmed. Infinite once confirmed.
     crippled : bool
-        Whether pods of it have lost their devices and got no others yet.
+        Whether some pods have lost their devices and have no replacements yet.
     earlier_s : float
-        For how long it had run before `since`: with other devices, or under another leader.
+        How long it ran before `since`, on other devices or under another leader.
     saved_at : float
-        When it last wrote a checkpoint, as far as that is known.
-    ending : bool
-        See `events.GangEnding`.
-    hangs : bool
-        See `events.GangHangs`.
+        The time of its last reported checkpoint.
+    ending, hangs : bool
+        See `events.GangEnding` and `events.GangHangs`.
     protected, past_soft_limit : bool
-        Whether it has run for less than its minimum runtime, and for longer than its soft time limit.
+        Whether it is still within its minimum runtime, and whether it has exceeded its soft time limit.
     check_at : float
-        When one of these changes, or it reaches its time limit.
+        When one of those two flags next changes, or the hard time limit is reached.
     """
 
     gang: gangs.Gang
@@ -58,55 +56,54 @@ class Holding:
 
     @property
     def started_at(self) -> float:
-        """Return when its time limits began to count."""
+        """The gang's original start time, from which its time limits count."""
         return self.since - self.earlier_s
 
     @property
     def may_leave(self) -> bool:
-        """Return whether the gang can be evicted for another one."""
+        """Whether the gang can currently be preempted."""
         return (
             (self.gang.preemptible or self.past_soft_limit) and not self.hangs and (self.ending or not self.protected)
         )
 
     @property
     def importance(self) -> float:
-        """Return the order in which victims are chosen.
+        """The sort key for choosing preemption victims, lowest first.
 
-        A gang that ends anyway leaves before all others, then those past their soft time limit. One that can't start
-        elsewhere leaves after those of its priority.
+        Terminating gangs come first, then gangs past their soft time limit, then the rest by priority. A gang that
+        cannot start elsewhere comes last within its priority.
         """
         if self.ending:
             return -math.inf
         return self.gang.priority + self.gang.resident / 2 - BELOW_ALL * self.past_soft_limit
 
     def ran_s(self, now: float) -> float:
-        """Return for how long the gang has run."""
         return self.earlier_s + now - self.since
 
     def unsaved_gpu_s(self, now: float) -> int:
-        """Return the GPU-seconds that are lost when the gang has to leave: since its last checkpoint, else since its start.
+        """Return the GPU-seconds that an eviction would lose, counted from the last checkpoint or else from the start.
 
-        A second more than that, so that of two gangs which have just started the smaller one has less to lose.
+        One second is added, so that the smaller of two newly started gangs has less to lose.
         """
         milli = sum(grant.gpu_milli for grant in self.placement.grants)
         return math.ceil(milli * (min(self.ran_s(now), max(0.0, now - self.saved_at)) + 1) / devices.WHOLE_GPU_MILLI)
 
     def counted(self) -> gangs.Gang:
-        """Return what counts against the tenant's quota: the pods that have devices."""
+        """Return the gang reduced to its allocated pods, which is the part that counts against quota."""
         pods = len(self.placement.grants)
         return self.gang if pods == self.gang.size else gangs.first(self.gang, pods)
 
     @property
     def expected_end(self) -> float:
-        """Return when the gang ends by its own declaration; infinite without one."""
+        """The end time according to the gang's declared run time, or infinity if it declares none."""
         return self.since + self.gang.expected_s if self.gang.expected_s > 0 else math.inf
 
 
 @dataclass(slots=True, eq=False)
 class Holdings:
-    """All holdings, in the order in which they started.
+    """All gangs that hold devices, in start order, with indexes by node and by timer.
 
-    The names of a node are never changed but replaced, so that copies can share them.
+    The per-node entries are replaced and never mutated, so that copies can share them.
     """
 
     _by_name: dict[str, Holding] = field(default_factory=dict)
@@ -128,12 +125,10 @@ class Holdings:
         return self._by_name[name]
 
     def copy(self) -> "Holdings":
-        """Return holdings of their own."""
         timers = set(self._expiring), list(self._checks), set(self.past_soft_limit)
         return Holdings(dict(self._by_name), dict(self._by_node), *timers)
 
     def add(self, holding: Holding) -> None:
-        """Add a gang that took its devices."""
         name = holding.gang.name
         self._by_name[name] = holding
         self._enter(name, holding.placement)
@@ -142,7 +137,6 @@ class Holdings:
         self._set_timer(holding)
 
     def remove(self, name: str) -> Holding:
-        """Take a gang out."""
         holding = self._by_name.pop(name)
         self._leave(name, holding.placement)
         self._expiring.discard(name)
@@ -150,7 +144,7 @@ class Holdings:
         return holding
 
     def retime(self, holding: Holding) -> None:
-        """Replace a holding with one that differs in what follows from its time limits."""
+        """Store a holding whose time-limit fields have changed, and reschedule its timer."""
         self._clear_timer(self._by_name[holding.gang.name])
         self._by_name[holding.gang.name] = holding
         self._set_timer(holding)
@@ -160,7 +154,7 @@ class Holdings:
         return self._checks[0][0] if self._checks else math.inf
 
     def to_check(self, now: float) -> list[Holding]:
-        """Return the holdings whose `Holding.check_at` has come, in that order."""
+        """Return the holdings whose `check_at` timer has fired by `now`, earliest first."""
         count = bisect.bisect(self._checks, now, key=lambda check: check[0])
         return [self._by_name[name] for _, name in self._checks[:count]]
 
@@ -176,30 +170,30 @@ class Holdings:
         self.past_soft_limit.discard(holding.gang.name)
 
     def confirm(self, name: str) -> None:
-        """Turn a reservation into a running gang."""
+        """Confirm a gang's allocation, so that it no longer expires."""
         if name in self._expiring:
             self._expiring.discard(name)
             self._by_name[name] = replace(self._by_name[name], expires=math.inf)
 
     def saved(self, name: str, at: float) -> None:
-        """Note when a gang wrote its last checkpoint."""
+        """Record the time of a gang's last checkpoint."""
         self._by_name[name] = replace(self._by_name[name], saved_at=at)
 
     def ends(self, name: str, ending: bool) -> None:
-        """Note whether all pods of a gang are being deleted."""
+        """Record whether all pods of a gang are terminating."""
         self._by_name[name] = replace(self._by_name[name], ending=ending)
 
     def hang(self, name: str, hangs: bool) -> None:
-        """Note whether the pods of a gang would not end."""
+        """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
         self._by_name[name] = replace(self._by_name[name], hangs=hangs)
 
     def expired(self, now: float) -> list[Holding]:
-        """Return the reservations that have expired, oldest start first."""
+        """Return the unconfirmed allocations that have expired by `now`, oldest first."""
         expired = [self._by_name[name] for name in self._expiring if self._by_name[name].expires <= now]
         return sorted(expired, key=lambda holding: holding.decision)
 
     def next_expiry(self) -> float:
-        """Return the earliest expiry, infinite without any."""
+        """Return when the next unconfirmed allocation expires, or infinity."""
         return min((self._by_name[name].expires for name in self._expiring), default=math.inf)
 
     def on_node(self, node: int) -> list[Holding]:
@@ -217,14 +211,14 @@ class Holdings:
         ]
 
     def replace(self, holding: Holding, moved: placements.Placement) -> None:
-        """Put a moved placement in the place of the old one."""
+        """Replace a holding's placement with `moved`, and update the node index."""
         name = holding.gang.name
         self._leave(name, holding.placement)
         self._by_name[name] = replace(holding, placement=moved)
         self._enter(name, moved)
 
     def renumber(self, rows: Sequence[int], but: Container[str]) -> None:
-        """Give all gangs but some the rows that their nodes have in another fleet; `rows` has one for each former row."""
+        """Translate the node indexes of all gangs except those in `but` to a new topology. `rows` maps old to new indexes."""
         by_node = self._by_node = {}
         for name, holding in self._by_name.items():
             grants, own = holding.placement.grants, {name: None}
@@ -244,9 +238,9 @@ class Holdings:
 
 
 def left(holding: Holding, before: topologies.Topology, after: topologies.Topology) -> dict[int, snapshots.Grant]:
-    """Return what a gang holds that another topology still has, by rank, with the rows of that topology.
+    """Return the gang's grants that survive a topology change, by rank, with the indexes of the new topology.
 
-    Devices are known by their names, not by their positions, which change when one comes back before them.
+    Devices are matched by name, because their indexes shift when another device reappears.
     """
     left_over = {}
     for rank, grant in enumerate(holding.placement.grants):
@@ -261,14 +255,14 @@ def left(holding: Holding, before: topologies.Topology, after: topologies.Topolo
 
 
 def positions(was: nodes.NodeTopology, now: nodes.NodeTopology) -> dict[int, int]:
-    """Return where the GPUs of a node are by now, by their former positions; empty if no position has changed."""
+    """Map a node's old GPU indexes to its new ones by GPU name; return {} if no index changed."""
     place = {gpu.name: index for index, gpu in enumerate(now.gpus)}
     moved = {index: place[gpu.name] for index, gpu in enumerate(was.gpus) if gpu.name in place}
     return moved if any(before != after for before, after in moved.items()) else {}
 
 
 def _renumbered(grant: snapshots.Grant, was: nodes.NodeTopology, now: nodes.NodeTopology) -> snapshots.Grant:
-    """Return a grant by the present positions of its devices; as it is if one of them has another name."""
+    """Translate a grant's GPU and NIC indexes to a changed node, by name. They stay as they are if a name is missing."""
     if (was.gpus, was.nics) == (now.gpus, now.nics):
         return grant
     place = positions(was, now)

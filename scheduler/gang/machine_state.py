@@ -1,6 +1,6 @@
-"""What the decision machine knows, and the steps by which gangs come to their devices and lose them.
+"""The decision machine's state, and the operations that allocate and free the devices of gangs.
 
-Every step keeps snapshot, holdings, ledger and queue in agreement and adds the effects that say so.
+Every operation keeps snapshot, holdings, quota ledger and queue consistent, and emits the matching effects.
 """
 
 import math
@@ -47,60 +47,52 @@ from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import admissions, bulk, plugin_gpus, snapshots
 
 KNOWN = 1000
-"""Kinds of gangs of which the best bandwidth is kept."""
+"""The maximum number of entries in the cache of `best_bandwidth`."""
 
 AFTER_OWNERS_S = 1e12
-"""Added to the deadline of a gang that borrows, so that it comes after all others."""
+"""Added to the deadline of a gang that must borrow quota, so that it sorts last within its priority."""
 
 
 @dataclass(slots=True, eq=False)
 class MachineState:
-    """The fleet's occupancy, who holds it, and who waits.
-
-    Parameters
-    ----------
-    scoring : Scoring
-        The policy, compiled for the fleet.
-    config : QueueConfig
-    tiers : Tiers
-        Oversubscription of the network, for predicted bandwidth.
+    """The decision machine's state: free capacity, allocations, quota usage, reservations and the queue.
 
     Attributes
     ----------
+    scoring : Scoring
+        The scoring policy, compiled for the cluster's topology.
+    tiers : Tiers
+        Network oversubscription, used to predict bandwidth.
     snapshot : Snapshot
-        Readable by shells; only the machine changes it.
+        The free capacity. Callers may read it, but only the machine changes it.
     decisions : int
-        Starts so far.
-    reservations : Reservations
-        Nodes and quota that are set aside for some gangs.
+        The number of allocation decisions so far.
     budgets : dict of str to int
-        Disruption budgets that evicting a gang would break, for those that would break any.
+        By gang, the number of disruption budgets that its eviction would violate. Zeros are omitted.
     common_budgets : SharedBudgets
-        Those of which several gangs have pods.
+        The disruption budgets that cover several gangs.
     runs : RunTimes
-        How long gangs ran that have ended.
+        The run times of finished gangs.
     now : float
-        Time of the latest event.
+        The time of the latest event.
     submitted : dict of str to float
-        When each gang came that waits, rests or holds devices; kept in mode ``quick``.
-    past_replicas : PastReplicas
-        Where the models of inference pools ran.
+        The submission time of each tracked gang, in mode ``quick`` only.
     entrances : dict of str to tuple of Taint
-        Cordoned nodes that are open to pods which tolerate these taints by name.
+        Cordoned nodes that still accept pods which tolerate these taints by key.
     preemptor : str
-        The gang for which the foreign holders in `assumed_gone` count as preempted; see `assume_preemption`.
+        The gang for which the foreign pods in `assumed_gone` count as preempted; see `assume_preemption`.
     hidden : dict of str to Gang
-        Gangs that run on devices which are not published now: they count for quotas, and hold nothing themselves.
+        Running gangs whose devices are not published at the moment. They count for quota but have no allocation.
     hidden_as : dict of str to (tuple of str, float)
-        For each of these the holders that stand for it, and when it started.
+        For each hidden gang, the foreign holders that represent it, and its start time.
     read_holdings : Memory
-        What was read of `held` for a question; no decision rests on it.
+        A cache of `held` for forecasts. No decision depends on it.
     lasts_s : dict of str to float
-        The run times that set the deadlines of gangs, where they brought one; see `events.GangSubmitted`.
+        The run time estimates that came with `events.GangSubmitted` and fix starvation deadlines.
     calendar : Calendar
-        Advance reservations. Those that are booked are among the `reservations` too.
+        The advance reservations. Those that have nodes are also in `reservations`.
     overran : dict of str to None
-        The latest workloads that were preempted past their soft time limit, and have not finished since.
+        The latest workloads that were preempted past their soft time limit and have not finished since.
     """
 
     scoring: scorings.Scoring
@@ -147,12 +139,13 @@ class MachineState:
             self.count_tenants()
 
     def count_tenants(self) -> None:
-        """Resolve the tree of tenants for the present cluster, and count what runs."""
+        """Rebuild the tenant tree and the quota ledger from the configuration, the cluster and the running gangs."""
         config, before = self.config, self.ledger
         models = cluster_models.of(self.scoring.topology) if config.tenants else None
         tree = tenant_trees.resolve(config.quotas, config.tenants, models)
         self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=before.shares)
-        for holding in self.held:  # during a change of the cluster, the rows of grants are of no use
+        # Reuse the recorded GPU models, because node indexes are stale during a topology change.
+        for holding in self.held:
             self._book(holding, before.on_models.get(holding.gang.name))
         for gang in self.hidden.values():
             self.ledger.book(gang, +1, self.now)
@@ -160,7 +153,7 @@ class MachineState:
         self.queue.regroup(bool(self.ledger.quotas))
 
     def follow_cluster(self) -> None:
-        """Bring the tree of Tenant objects in line with a new topology."""
+        """Update the tenant tree after a topology change, rebuilding it only if GPU counts or weights have changed."""
         models, use = cluster_models.of(self.scoring.topology), self.ledger.use
         if (models.gpus, models.weights) == (use.tree.models.gpus, use.tree.models.weights):
             use.tree = replace(use.tree, models=models)
@@ -174,12 +167,9 @@ class MachineState:
         self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
 
     def copy(self, now: float = 0.0) -> Self:
-        """Return an independent machine in the same state, which may decide in another thread: its caches are its own.
+        """Return an independent copy of the machine, with its own caches, that can be used in another thread.
 
-        Parameters
-        ----------
-        now : float
-            The time, for questions about the future: the latest event may be long ago.
+        `now` advances the copy's clock for forecasts, since the latest event may be long ago.
         """
         other = type(self)(self.scoring.fresh())
         for part in fields(self):
@@ -191,24 +181,25 @@ class MachineState:
 
     @property
     def search(self) -> searches.Search:
-        """Return what the engine needs to look for places now."""
+        """The engine's search context for the current snapshot."""
         return searches.Search(self.snapshot, self.scoring, self.tiers, thorough=True)
 
     def asked(
         self, gang: gangs.Gang, key: queues.Key | None = None, lasts_s: int | None = None, gone: Collection[str] = ()
     ) -> gangs.Gang:
-        """Return a gang as the engine is asked for it: without the domains that are closed to it now.
+        """Prepare a gang for the engine by excluding the nodes that anti-affinity, spread or reservations deny it now.
 
-        One that waits is asked for with as many pods as its tenant's quota allows.
+        A waiting gang is also cut down to as many pods as its tenant's quota allows.
 
         Parameters
         ----------
-        key : tuple of int, optional
-            Its place in the queue; a gang that runs already is excluded from reserved nodes only with new spare pods.
+        key : tuple, optional
+            The queue position of a waiting gang. For a running gang, nodes reserved for waiting gangs are excluded only
+            when it grows beyond its minimum.
         lasts_s : int, optional
-            `Shape.lasts_s`, which is looked up for a gang that waits.
+            `Shape.lasts_s`. By default it is looked up in the queue.
         gone : collection of str
-            Gangs that leave for it: what is closed only because of them is open.
+            Gangs to treat as evicted, so that they exclude nothing.
         """
         fleet, held = self.scoring.topology, self.held
         staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
@@ -217,7 +208,7 @@ class MachineState:
             *excluded_domains.overfull(gang, staying, fleet),
         }
         gang = blocking_gangs.opened(gang, gone) if gone else gang
-        if key is None:  # the search for a gang that waits keeps these rules itself
+        if key is None:  # For a waiting gang, the search enforces these rules itself.
             gang = excluded_domains.exclude_by_role(gang, staying, fleet)
             reserved = [*self._against_growth(gang), *self.calendar_against(gang)]
             if self.ledger.tree.by_model and gang.name in held:
@@ -237,7 +228,10 @@ class MachineState:
         chosen: Mapping[int, int] = replacements.NO_CHOICES,
         gone: Collection[str] = (),
     ) -> placements.Placement | reasons.Rejection:
-        """Do as `replacements.fill`, within the rules that count the pods of other gangs, but of those that are `gone`."""
+        """Place a gang's pods that are not in `kept`, under spread rules that also count other gangs' pods.
+
+        The gangs named in `gone` are not counted. See `replacements.fill`.
+        """
         others = (holding for holding in self.held if holding.gang.name not in gone)
         if not kept:
             return separate_roles.place(self.search.on(room), asked, others)
@@ -247,14 +241,14 @@ class MachineState:
         return spread_replacements.rebalance(self.search.on(room), asked, kept, first, list(others))
 
     def standing(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
-        """Return a gang's place in the queue now: of equally important ones, those come last that borrow from other tenants."""
+        """Return a gang's effective queue key: `key`, moved to the end of its priority if the gang must borrow quota."""
         if not self.ledger.quotas or self.ledger.entitled(gang):
             return key
         priority, deadline, number = key
         return priority, deadline + AFTER_OWNERS_S, number
 
     def in_turn(self, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
-        """Yield gangs that come in the order of the queue, in that of their standing."""
+        """Reorder queue entries so that, within each priority, gangs that must borrow quota come last, by fair share."""
         borrowers: list[queues.Waiting] = []
         for entry in entries:
             if borrowers and borrowers[0].key[0] < entry.key[0]:
@@ -267,7 +261,7 @@ class MachineState:
         yield from self._by_share(borrowers)
 
     def _by_share(self, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
-        """Return borrowers of one priority in the order of their tenants' shares, where there are Tenant objects."""
+        """Order borrowing gangs of one priority by their tenants' fair shares. Without Tenant objects, keep the order."""
         if not self.ledger.tree.fair:
             return iter(borrowers)
         by_tenant: dict[str, list[queues.Waiting]] = {}
@@ -277,9 +271,10 @@ class MachineState:
         return self.ledger.shares.in_turn(self.ledger.use, lines, self.now)
 
     def _beside_starving(self, gang: gangs.Gang, key: queues.Key) -> queues.Key:
-        """Return a gang's `standing`, but before or behind a starving borrower as the shares of their tenants say.
+        """Return a gang's effective queue key for comparison with the starving gang's reservation.
 
-        Else the tenant with the oldest gangs would have every node reserved that gets free.
+        If both borrow, fair share decides which is ahead. Otherwise the tenant with the oldest gangs would reserve
+        every node that becomes free.
         """
         standing, starving = self.standing(gang, key), self.reservations.starving
         if starving is None or standing == key or not self.ledger.tree.fair:
@@ -289,7 +284,10 @@ class MachineState:
         return (key[0], math.inf, key[2]) if self.ledger.goes_before(starving.owner, gang, self.now) else standing
 
     def _owners_wait(self, gang: gangs.Gang) -> bool:
-        """Return whether an elastic gang had better start without pods that would borrow: these come when others have started."""
+        """Return whether an elastic gang should start without borrowing quota for its optional pods.
+
+        That is the case while another tenant's gang of at least the same priority waits within its own quota.
+        """
         if not self.ledger.quotas or gang.minimum == gang.size:
             return False
         waiting = (shape.head() for shape in self.queue.shapes.values())
@@ -297,7 +295,7 @@ class MachineState:
         return any(other.priority >= gang.priority and self.ledger.entitled(other) for other in others)
 
     def nodes_against(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None = None) -> list[Reservation]:
-        """Return the reservations whose nodes a gang with a place in the queue may not use; `lasts_s` as in `asked`."""
+        """Return the reservations whose nodes a waiting gang at queue position `key` may not use."""
         if not self.reservations:
             return []
         entry = self.queue.waiting.get(gang.name)
@@ -306,9 +304,9 @@ class MachineState:
         return by_place + self.calendar_against(gang)
 
     def calendar_against(self, gang: gangs.Gang) -> list[Reservation]:
-        """Return the advance reservations on whose nodes a gang may not get devices now.
+        """Return the advance reservations whose nodes the gang may not be allocated now.
 
-        One that runs there already may replace its pods until the start.
+        A gang that already runs on those nodes may replace its pods there until the reservation starts.
         """
         if not self.reservations.of(Purpose.CALENDAR):
             return []
@@ -320,53 +318,53 @@ class MachineState:
         return [each for each in found if each.needed_at <= self.now or each.nodes.isdisjoint(own)]
 
     def is_reserved_against(self, placement: placements.Placement) -> bool:
-        """Return whether a running gang would be on nodes of an advance reservation if it started anew in a place."""
+        """Return whether restarting a gang at `placement` would use nodes of an advance reservation that excludes it."""
         against = self.calendar_against(replace(placement.gang, name=""))
         return any(not each.nodes.isdisjoint(self._nodes(placement.grants)) for each in against)
 
     def known_run_s(self, gang: gangs.Gang) -> float:
-        """Return the run time that a gang declares, else the longest of its likes; infinite where that would be a guess."""
+        """Return the gang's declared run time, else the longest recent run of similar gangs, or infinity if unreliable."""
         if gang.expected_s or gang.serves or not self.runs.tells_of(gang):
             return gang.expected_s or math.inf
         return max([1.0, *(self.runs.nearest(gang) or [math.inf])])
 
     def lineage(self, tenant: str) -> tuple[str, ...]:
-        """Return a tenant and those above it, the nearest first."""
+        """Return a tenant and its ancestors, nearest first."""
         if not self.config.tenants:
             return (tenant,)
         return tuple(name for name in self.ledger.tree[tenant].path if name != tenant_trees.FILE)
 
     def limits(self, gang: gangs.Gang) -> run_limits.Limits:
-        """Return the time limits of a gang."""
+        """Return a gang's effective time limits, combining its own, its tenant's and the cluster's defaults."""
         own = self.ledger.tree[gang.tenant].times if self.config.tenants else time_limits.NONE
         return run_limits.of(gang, self.config.limits if own == time_limits.NONE else own.over(self.config.limits))
 
     def quota_against(self, entry: queues.Waiting) -> Reservation | None:
-        """Return the reservation whose quota a waiting gang may not use up, although its tenant may have it."""
+        """Return the reservation of quota for another gang that this waiting gang would use up by starting, or None."""
         return self.reservations.quota_against(entry, self.ledger, self.config.mode == "fifo", self.now)
 
     def quota_allows(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang that waits may start, as far as that is up to quotas."""
+        """Return whether a waiting gang fits in its tenant's quota without using quota reserved for another gang."""
         return self.ledger.allows(entry.gang) and self.quota_against(entry) is None
 
     def _against_growth(self, gang: gangs.Gang) -> list[Reservation]:
-        """Return the reservations that apply to a running gang: none unless it asks for more pods above its minimum."""
+        """Return the reservations that restrict a running elastic gang which grows beyond its minimum; otherwise []."""
         if gang.name in self.held and 0 < gang.min_member <= len(self.held[gang.name].placement.grants) < gang.size:
             return self.reservations.against_growth(gang, self.expected_end(self.held[gang.name]))
         return []
 
     def expected_end(self, holding: holdings.Holding, now: float = 0.0) -> float:
-        """Return when a gang that holds devices is expected to end, by what is known of its likes; `now` as in `copy`."""
+        """Estimate when a running gang will finish, from the run times of similar gangs and its time limit."""
         now = max(self.now, now)
         return now + self.left_s(holding.gang, holding.ran_s(now))
 
     def left_s(self, gang: gangs.Gang, ran_s: float) -> float:
-        """Return for how much longer a gang is expected to run."""
+        """Estimate the remaining run time of a gang that has run for `ran_s`, capped by its time limit."""
         left_s = deadlines.left_s(self.runs.expected_s(gang, ran_s), ran_s)
         return min(left_s, deadlines.left_s(self.limits(gang).limit_s, ran_s))
 
     def hidden_grants(self) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
-        """Yield the hidden gangs whose end gives something back, each with that."""
+        """Yield each running gang that could not be adopted (`hidden`) with the grants that its end will free, if any."""
         counted: set[str] = set()
         for name, (holders, _) in self.hidden_as.items():
             taken = [self.foreign.taken(holder) for holder in holders if holder not in counted]
@@ -375,7 +373,7 @@ class MachineState:
                 yield self.hidden[name], grants
 
     def reserve_for_missing_pods(self, now: float) -> None:
-        """Reserve the nodes where the pods that running gangs lack would fit now."""
+        """Reserve the nodes on which the missing pods of running gangs would fit now."""
         if not (by_owner := self.reservations.of(Purpose.MISSING_PODS)):
             return
         short = sorted(by_owner.values(), key=lambda each: (each.key, self.held[each.owner.name].number))
@@ -385,23 +383,20 @@ class MachineState:
             self.reservations.add(replace(each, nodes=nodes, until=until))
 
     def staying(self, gang: gangs.Gang, stays: Sequence[int]) -> dict[int, snapshots.Grant]:
-        """Return the grants of the pods of a running gang that stay, by their new rank; `stays` as in `events.GangChanged`."""
+        """Return the grants of a changed gang's remaining pods, by new rank. `stays` is as in `events.GangChanged`."""
         grants = self.held[gang.name].placement.grants
         return {rank: grants[old] for rank, old in enumerate(stays) if 0 <= old < len(grants)}
 
     def open_to(self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
-        """Return what is free for a gang: what pods that hold nothing yet keep from lower-priority ones alone, and tainted
-        devices where all of its pods tolerate the taints.
+        """Return a snapshot of the capacity that this gang may use now, with the grants in `given_back` freed.
 
-        Parameters
-        ----------
-        given_back : sequence of Grant
-            What others would leave for it.
+        It includes capacity held for lower-priority nominated pods, and tainted devices and cordoned nodes that all the
+        gang's pods tolerate.
         """
         return self._entered(gang, self._without(self._yielding(gang), given_back))
 
     def _without(self, gone: Collection[str], given_back: Sequence[snapshots.Grant]) -> snapshots.Snapshot:
-        """Return the snapshot without some foreign holders and grants. Tainted GPUs that are given back have failed in it."""
+        """Return the snapshot with the foreign holders in `gone` and `given_back` freed. Freed tainted GPUs count as failed."""
         free = self.foreign.without(self.snapshot, gone, given_back)
         for node, gpu in self._tainted - self._failed_gpus if given_back else ():
             if free.is_free(free.topology.row[node], gpu):
@@ -409,7 +404,10 @@ class MachineState:
         return free
 
     def idle_for(self, gang: gangs.Gang) -> snapshots.Snapshot | None:
-        """Return what would be free for a gang if nothing ran; None where that is the whole fleet."""
+        """Return a snapshot of the empty cluster without the nodes and GPUs that are down or tainted for the gang.
+
+        Returns None if nothing is down or tainted.
+        """
         fleet, tainted = self.scoring.topology, set(self.foreign.closed_gpus(tolerated_by_all(gang)))
         if not (self._down or self._failed_gpus or tainted):
             return None
@@ -421,23 +419,16 @@ class MachineState:
         return self._entered(gang, idle)
 
     def _yielding(self, gang: gangs.Gang) -> set[str]:
-        """Return the foreign holders that keep nothing from a gang."""
+        """Return the foreign pods and device taints whose resources the gang may use anyway."""
         yielding = self.foreign.yielding(tolerated_by_all(gang), gang.in_pods)
         yielding |= self.foreign.of_other_profiles(gang)
         return yielding | self.assumed_gone if gang.name == self.preemptor else yielding
 
     def assume_preemption(self, gang: gangs.Gang, everywhere: bool = False) -> bool:
-        """From now on, ignore the pods that kube-scheduler would preempt for this gang.
+        """Make later searches for this gang ignore the foreign pods that kube-scheduler would preempt for it.
 
-        Parameters
-        ----------
-        everywhere : bool
-            Also where GPUs lack, because other gangs are evicted too.
-
-        Returns
-        -------
-        bool
-            Whether there are any such pods.
+        Only nodes with enough free GPUs are considered, unless `everywhere` is set because gangs are evicted too.
+        Returns whether there are any such pods.
         """
         self.preemptor, self.assumed_gone = gang.name, set()
         if gang.preempts and self.foreign.least < gang.in_pods:
@@ -445,12 +436,15 @@ class MachineState:
             rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
             fleet = self.scoring.topology.nodes
             self.assumed_gone = self.foreign.preemptible((fleet[row].name for row in rows), gang.in_pods)
-            # Members leave only with their gangs: kube-scheduler might take another pod of these in their place.
+            # Pods of a gang are only evicted with that gang, since kube-scheduler might preempt a different one.
             self.assumed_gone -= {holder for holder, name in self.foreign.members.items() if name in self.held}
         return bool(self.assumed_gone)
 
     def _entered(self, gang: gangs.Gang, free: snapshots.Snapshot) -> snapshots.Snapshot:
-        """Return a snapshot on which the cordoned nodes are up that all pods of a gang may enter; a copy where there are any."""
+        """Return `free` with the cordoned nodes enabled that all the gang's pods tolerate.
+
+        The live snapshot is copied first.
+        """
         nodes = [
             self.scoring.topology.row[node]
             for node, taints in self.entrances.items()
@@ -466,18 +460,21 @@ class MachineState:
         return free
 
     def search_for(self, gang: gangs.Gang) -> searches.Search:
-        """Return what the engine needs to look for places for one gang now."""
+        """Return the engine's search context for the capacity that this gang may use now."""
         return self.search.on(self.open_to(gang))
 
     def open_soon(
         self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = (), but: Set[str] = frozenset()
     ) -> snapshots.Snapshot:
-        """Return what is free for a gang as soon as the holders are gone that end, `but` some; `given_back` as in `open_to`."""
+        """Return the capacity that a gang may use once the terminating foreign pods, except those in `but`, are gone.
+
+        The grants in `given_back` count as free too.
+        """
         gone = (self.foreign.ending - but) | self._yielding(gang)
         return self._entered(gang, self._without(gone, given_back))
 
     def take(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
-        """Take devices for a gang, from the taints that it tolerates and the pods that yield to it or end now too."""
+        """Allocate grants in the snapshot, displacing tolerated taints and terminating or lower-priority foreign pods."""
         contested = self.foreign.waiting or self.foreign.ending or gang.name == self.preemptor
         tolerates = self.foreign.profiles or tolerated_by_all(gang)
         nodes = self._nodes(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()
@@ -495,13 +492,14 @@ class MachineState:
             self.foreign.enter(self.snapshot, node)
 
     def place(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | reasons.Rejection:
-        """Ask the engine for places for a gang that waits, and for which some others have left."""
+        """Compute a placement for a waiting gang without allocating it. `gone` names the gangs that were evicted for it."""
         gang = self.asked_whole(entry, gone)
         if not self.ledger.tree.by_model:
             return self._place(entry, gang)
         own = self.ledger.restricted(gang, own=True)
         answer = self._place(entry, own)
-        if isinstance(answer, reasons.Rejection) and own is not gang:  # it borrows a model only if its own are taken
+        # Borrow another GPU model only if the models in its own quota are full.
+        if isinstance(answer, reasons.Rejection) and own is not gang:
             answer = self._place(entry, gang)
         if isinstance(answer, placements.Placement) or self.ledger.restricted(entry.gang) is entry.gang:
             return answer
@@ -525,7 +523,10 @@ class MachineState:
     def _on_booked_nodes(
         self, search: searches.Search, gang: gangs.Gang
     ) -> tuple[gangs.Gang, placements.Placement | reasons.Rejection] | None:
-        """Return a gang confined to the nodes that its tenant has reserved now, and its place there; None if it has none."""
+        """Try to place the whole gang on its tenant's active advance reservations.
+
+        Returns the gang restricted to those nodes and its placement, or None.
+        """
         booked = self.reservations.of(Purpose.CALENDAR).values()
         own = [each for each in booked if each.needed_at <= self.now and each.owner.tenant in self.lineage(gang.tenant)]
         if not own:
@@ -536,13 +537,13 @@ class MachineState:
         return (confined, answer) if whole else None
 
     def asked_whole(self, entry: queues.Waiting, gone: Collection[str] = ()) -> gangs.Gang:
-        """Return a gang that waits as the engine is asked for it, with the followers that its leaders will have."""
+        """Prepare a waiting gang for the engine as `asked` does, and add its future follower pods unless it is elastic."""
         gang = self.asked(entry.gang, entry.key, gone=gone)
         elastic = entry.gang.minimum < entry.gang.size
         return gang if elastic else followed_gangs.with_followers(gang, self.scoring.topology)
 
     def best_bandwidth(self, gang: gangs.Gang) -> int:
-        """Return the predicted bandwidth that a gang would have if nothing else ran; 0 where that is not known."""
+        """Return the predicted bandwidth in MB/s that the gang would get in an empty cluster, or 0 if unknown."""
         if gang.label_rules:
             return 0
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
@@ -555,7 +556,7 @@ class MachineState:
         return self._best[asks]
 
     def beyond_quota(self, gang: gangs.Gang) -> reasons.Rejection | None:
-        """Return why a gang that runs may not become larger, as far as that is up to its tenant's quota."""
+        """Return the rejection if quota, or quota reserved for others, forbids a running gang to grow to `gang`; else None."""
         had = self.held[gang.name].counted()
         refused = self.ledger.refusal(gang, had)
         for reserved in self.quota_against_growth(gang) if refused is None else ():
@@ -565,14 +566,14 @@ class MachineState:
         return refused
 
     def quota_against_growth(self, gang: gangs.Gang) -> list[Reservation]:
-        """Return the reservations of its tenant's quota that go before the new spare pods of a running gang."""
+        """Return the quota reservations of the tenant's waiting gangs that take precedence over this gang's growth."""
         own = (
             each for each in self._against_growth(gang) if each.quota is not None and each.owner.tenant == gang.tenant
         )
         return [each for each in own if each.owner.name in self.queue.waiting]
 
     def holders(self, now: float, waits: gangs.Gang | None = None) -> capacity_search.Holders:
-        """Return who holds devices, as the searches for victims and moves need it for a gang that waits."""
+        """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
         before = now - self.config.move_after_s
         held_back = waits if waits is not None and not self.ledger.allows(waits) else None
         return capacity_search.Holders(
@@ -587,21 +588,21 @@ class MachineState:
         )
 
     def why(self, name: str) -> reasons.Rejection | None:
-        """Return why a gang waits, None when it does not wait."""
+        """Return why the named gang is waiting, or None if it is not queued."""
         entry = self.queue.waiting.get(name)
         if entry is None:
             return None
         return self._detailed(entry, self._refused(entry, asks=True))
 
     def _refused(self, entry: queues.Waiting, asks: bool = False) -> reasons.Rejection:
-        """Return what keeps a gang waiting, without the details of its place in the queue."""
+        """Return the basic reason why a gang waits: quota, lack of capacity, or its queue position."""
         refused = self.ledger.refusal(entry.gang)
         if refused is None and (reserved := self.quota_against(entry)) is not None:
             return _behind_quota(entry.gang, reserved)
         return refused or self._refusal(entry, asks) or _behind(entry, self.queue.head())
 
     def _detailed(self, entry: queues.Waiting, refused: reasons.Rejection) -> reasons.Rejection:
-        """Return the refusal of a shape as that of one gang, with what its place in the queue rests on."""
+        """Adapt a rejection that identical gangs share to one gang, adding its name and the reservations that affect it."""
         if refused.reason is reasons.Reason.QUOTA and entry.gang.name in self.reservations.of(Purpose.QUOTA):
             refused = refused.followed_by(causes.QUOTA_RESERVED)
         refused = self._confined(entry.gang, refused)
@@ -631,27 +632,28 @@ class MachineState:
                 )
 
     def _confined(self, gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
-        """Return a refusal that does not speak of the whole fleet where only the gang's assigned places were tried."""
+        """Flag a rejection as `confined` if only the gang's assigned domains were searched, not the whole cluster."""
         assigned = gang.within or any(role.places for role in gang.roles)
         return replace(refused, confined=True) if assigned and refused.nearest else refused
 
     def _refusal(self, entry: queues.Waiting, asks: bool) -> reasons.Rejection | None:
-        """Return why the gang's shape is blocked; what is missing is counted again when anything has changed since.
+        """Return the cached rejection for the gang's shape, recomputed if the snapshot has changed, or None.
 
-        A question (`asks`) changes no decision and no word of one: `refusal` and `blocked` of the shape stay as the last pass
-        left them, and no event sees what was found for a question. Else a decision log would not come out the same.
+        `asks` marks an outside query. Its result is cached separately and never affects decisions or their messages,
+        because the decision log must replay identically.
         """
         shape, version = entry.shape, self.snapshot.version
         if shape.refusal is None:
             return None
-        kept = shape.refusal.reason is reasons.Reason.CLOSED  # maybe for a gang that has started meanwhile
+        # The nodes may have been reserved for a gang that has since started.
+        kept = shape.refusal.reason is reasons.Reason.CLOSED
         if shape.asked == version and not (asks and (kept or shape.kept_nodes != self.starving_nodes_against(entry))):
             return shape.refusal
         if not asks:
             if shape.last_answer[0] != version:
                 shape.last_answer = version, self._refusal_now(entry, shape.refusal)
             return shape.last_answer[1]
-        # Reservations come and go without a new version.
+        # Reservations change without a new snapshot version.
         known = version, self.reservations.starving, self.starving_nodes_against(entry)
         if shape.last_question[0] != known:
             shape.last_question = known, self._refusal_now(entry, shape.refusal)
@@ -667,17 +669,17 @@ class MachineState:
         return reserved.nodes
 
     def _refusal_now(self, entry: queues.Waiting, before: reasons.Rejection) -> reasons.Rejection | None:
-        """Return why a gang that was refused before does not fit now."""
+        """Try again to place a gang that was rejected before; return the current rejection, or None if it would fit."""
         answer = self.place(entry)
         if isinstance(answer, reasons.Rejection):
             return answer
-        # If it would fit by now, only its place in the queue holds it back, or that it waits for a better one.
+        # It fits now, so it only waits for its turn or for a faster placement.
         return before if before.reason is reasons.Reason.SLOW else None
 
-    # Into the queue, and out of it.
+    # Adding gangs to the queue and removing them.
 
     def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
-        """Queue a gang, or reject it at once when it can never start, wherever in the queue it would stand."""
+        """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
         refused = self.ledger.refusal(gang)
         never = refused if refused and refused.permanent else self.never(gang)
         if never is None:
@@ -687,27 +689,27 @@ class MachineState:
             self._out.append(effects.Reject(gang, never, self._because))
 
     def never(self, gang: gangs.Gang) -> reasons.Rejection | None:
-        """Return the refusal of a gang that the empty fleet provably can't hold, None for every other."""
+        """Return a permanent rejection if the gang provably cannot fit even in an empty cluster, otherwise None."""
         refused = engine.never(gang, self.scoring)
         if refused and not (refused.resource == "GPUs" and alternatives.exist(gang)):
             return refused
-        # Of alternatives the engine says only what the first one lacks.
+        # For a request with alternatives, the engine only reports the shortage of the first.
         fleet = self.scoring.topology
         refused = role_pools.never(fleet, gang) or refused or followed_gangs.never(gang, fleet)
         return refused or separate_roles.never(self.search, gang)
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
-        """Queue a gang; its reason to wait is given at the end of the event."""
+        """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
         entry = self.queue.add(gang, number, now, *self.deadline(gang, now))
         if self.config.mode == "quick" and not self.lasts_s.get(gang.name, self.expected_s(gang)):
             against_lower = deadlines.priority_deadline(self.submitted[gang.name], gang, self.config)
             self.queue.set_priority_deadline(entry, against_lower)
         if self.foreign.waiting or self.reservations.may_favour(entry.key):
-            entry.shape.blocked = False  # its like may have been refused only for being behind
+            entry.shape.blocked = False  # Identical gangs may have been rejected only because of their queue position.
         self._queued.append(gang.name)
 
     def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
-        """Return a gang's starvation deadline and its expected run time; both are 0 where the queue does not ask."""
+        """Return a gang's starvation deadline and its rounded expected run time. Both are 0 outside mode ``quick``."""
         if self.config.mode != "quick":
             return 0.0, 0
         own_s = self.lasts_s[gang.name] if gang.name in self.lasts_s else self.expected_s(gang)
@@ -716,33 +718,33 @@ class MachineState:
         return deadlines.deadline(submitted, gang, own_s, self.config), lasts_s
 
     def expected_s(self, gang: gangs.Gang) -> float:
-        """Return the run time that would set a gang's deadline if it came now; 0 if its size would."""
+        """Return the gang's own run time estimate, which determines its starvation deadline, or 0 if it has none."""
         return self.runs.own_s(gang)
 
     def drop(self, entry: queues.Waiting, never: reasons.Rejection) -> None:
-        """Reject a gang that waits."""
+        """Remove a waiting gang from the queue and emit `Reject`."""
         self.submitted.pop(entry.gang.name, None)
         self.lasts_s.pop(entry.gang.name, None)
         self.queue.remove(entry.gang.name)
         self._out.append(effects.Reject(entry.gang, self._confined(entry.gang, never), self._because))
 
     def say(self, entry: queues.Waiting, refused: reasons.Rejection) -> None:
-        """Give the reason why a gang waits, when that is news."""
+        """Emit a `Wait` effect for a gang, if the reason has changed significantly since the last one."""
         if refusal_changes.is_news(entry.said, entry.furthest, refused.reason):
             entry.said = refused.reason
             entry.furthest = max(entry.furthest, refusal_changes.STAGE.get(refused.reason, -1))
             self._out.append(effects.Wait(entry.gang, self._detailed(entry, refused), self._because))
 
     def say_why(self, name: str) -> None:
-        """Give the reason of a gang that was queued just now, unless that was done or it has started meanwhile."""
+        """Emit the wait reason of a newly queued gang, unless it was already reported or the gang has started."""
         entry = self.queue.waiting.get(name)
         if entry is not None:
             self.say(entry, self._refused(entry))
 
-    # Devices taken and given back.
+    # Allocating and freeing devices.
 
     def start(self, entry: queues.Waiting, placement: placements.Placement, now: float) -> None:
-        """Take the devices of a whole gang that waits."""
+        """Dequeue a gang, allocate its placement, emit `Start`, and reserve nodes for its followers."""
         gang = entry.gang
         if gang.stateful:
             placement = spread_placement.in_turns(self.scoring.topology, gang, placement)
@@ -752,12 +754,12 @@ class MachineState:
         self.decisions += 1
         self.keep(holdings.Holding(gang, placement, entry.number, self.decisions, now), confirmed=False)
         self._out.append(effects.Start(gang, placement, self.decisions, self._because))
-        for each in self._of_leaders(gang):  # nodes stay reserved only for the followers that are still to come
+        for each in self._of_leaders(gang):  # Nodes stay reserved only for followers that have not started yet.
             self._await(replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
         self.reserve_for_followers(gang, placement.grants, now)
 
     def reserve_for_followers(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant], now: float) -> None:
-        """Reserve nodes for the followers that new leaders lack; those of other leaders' followers only if no others do."""
+        """Reserve nodes for the follower pods of newly placed leaders, avoiding other followers' reservations if possible."""
         whole = followed_gangs.with_followers(gang, self.scoring.topology)
         if whole.size == gang.size or whole.size <= len(seats := self._seats(gang, whole, grants)):
             return
@@ -770,7 +772,7 @@ class MachineState:
         self._await(Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(seats))
 
     def await_followers(self, name: str, now: float) -> None:
-        """Reserve nodes for the followers of an adopted gang, for what is left of their time."""
+        """Reserve nodes for the missing followers of an adopted gang, for the remainder of the reservation timeout."""
         reserved = self.reservations.of(Purpose.FOLLOWERS)
         if name not in self.held or name in reserved or self.held[name].ran_s(now) >= short_gangs.LEADER_S:
             return
@@ -782,7 +784,7 @@ class MachineState:
             self._await(reserved[name], missing)
 
     def recount_followers(self, gang: gangs.Gang) -> None:
-        """Reserve no nodes for followers that have got other devices, and are beside their leaders by now."""
+        """Shrink or end the reservations held for `gang` as followers, after it has got devices next to its leaders."""
         for each in self._of_leaders(gang):
             leaders = self.held[each.owner.name]
             whole = followed_gangs.with_followers(leaders.gang, self.scoring.topology)
@@ -791,7 +793,7 @@ class MachineState:
             )
 
     def held_by_followers(self, gang: gangs.Gang) -> tuple[snapshots.Grant, ...]:
-        """Return what the followers of a gang have."""
+        """Return the grants of all gangs that are followers of this leader gang."""
         if not any(role.followers for role in gang.roles):
             return ()
         own = (holding for holding in self.held if holding.gang.follows(gang.name))
@@ -806,21 +808,24 @@ class MachineState:
         return [each for each in self.reservations.of(Purpose.FOLLOWERS).values() if each.is_for(gang)]
 
     def _await(self, reservation: Reservation, pods: int) -> None:
-        """Record how many followers are still to come; the reservation ends with the last."""
+        """Update how many follower pods a reservation still expects, and remove it at zero."""
         if pods > 0:
             self.reservations.add(replace(reservation, pods=pods))
         else:
             self.reservations.remove(Purpose.FOLLOWERS, reservation.owner.name)
 
     def keep(self, holding: holdings.Holding, confirmed: bool) -> None:
-        """Note that a gang holds its grants, which have been taken; unconfirmed ones expire."""
+        """Register a holding whose grants are already allocated, charge its quota and start its timers.
+
+        An unconfirmed holding expires after `config.reservation_s`.
+        """
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
         self._book(holding)
         self.held.add(run_limits.timed(holding, self.limits(holding.gang), self.now))
 
     def forget_hidden(self, name: str) -> bool:
-        """Count a gang no more whose devices are not published; return whether it was one."""
+        """Stop charging quota for a gang that was running without being adopted; return whether it was in `hidden`."""
         gang = self.hidden.pop(name, None)
         self.hidden_as.pop(name, None)
         if gang is not None:
@@ -828,14 +833,14 @@ class MachineState:
         return gang is not None
 
     def release(self, name: str) -> holdings.Holding:
-        """Give back everything that a gang holds."""
+        """Free a gang's devices and quota, and return its former holding."""
         holding = self.forget_holding(name)
         self.past_replicas.add(holding, self.scoring.topology, self.now)
         self.give_back(holding.placement.grants)
         return holding
 
     def forget_holding(self, name: str) -> holdings.Holding:
-        """Take a gang off the holders; its grants stay taken."""
+        """Unregister a gang's holding, quota usage and reservations, but leave its grants allocated in the snapshot."""
         holding = self.held.remove(name)
         self.reservations.remove(Purpose.MISSING_PODS, name)
         self.reservations.remove(Purpose.FOLLOWERS, name)
@@ -843,19 +848,19 @@ class MachineState:
         return holding
 
     def give_back(self, grants: Sequence[snapshots.Grant]) -> None:
-        """Release grants, to foreign pods first that had a right to them."""
+        """Free grants in the snapshot. Foreign pods that overcommit those nodes get the capacity first."""
         bulk.release_all(self.snapshot, grants)
         self.settle(grants)
 
     def settle(self, freed: Collection[snapshots.Grant]) -> None:
-        """Let foreign pods have what they hold in truth, after grants were given back."""
+        """After grants were freed, recharge the foreign pods on their nodes and mark freed tainted GPUs as failed."""
         nodes = self._nodes(freed) if self.foreign.short or self._tainted else ()
         for node in nodes:
             self.foreign.settle(self.snapshot, node)
             self._fail_tainted(node)
 
     def hold_again(self, grants: Sequence[snapshots.Grant]) -> None:
-        """Hold what was released a moment ago; foreign pods that took some of it step aside."""
+        """Reallocate grants that were just freed, taking them back from foreign pods and pending taints if necessary."""
         nodes = self._nodes(grants)
         for node, gpu in sorted(self._tainted & self._failed_gpus):
             if node in nodes:
@@ -868,7 +873,7 @@ class MachineState:
             self._fail_tainted(node)
 
     def set_gpu_failed(self, node: str, gpu: int, failed: bool) -> None:
-        """Mark a GPU that no gang holds as failed or repaired; foreign pods step aside meanwhile."""
+        """Mark a GPU that no gang holds as failed or repaired, and recharge the node's foreign pods."""
         if failed:
             self._failed_gpus.add((node, gpu))
         else:
@@ -878,12 +883,12 @@ class MachineState:
         self.foreign.enter(self.snapshot, node)
 
     def taint(self, node: str, gpu: int) -> None:
-        """Let a GPU fail as soon as no gang holds part of it."""
+        """Arrange for a GPU to be marked as failed as soon as no gang uses it."""
         self._tainted.add((node, gpu))
         self._fail_tainted(node)
 
     def tainted_nodes(self) -> set[str]:
-        """Return the nodes with a GPU that fails as soon as its gangs give it back."""
+        """Return the nodes with a tainted GPU that a gang still uses, and that will count as failed once it is freed."""
         return {node for node, _ in self._tainted - self._failed_gpus}
 
     def _fail_tainted(self, node: str) -> None:
@@ -903,7 +908,7 @@ class MachineState:
     def evict(
         self, holding: holdings.Holding, why: effects.Eviction, now: float, spared: str = "", detail: str = ""
     ) -> None:
-        """Take a gang's devices away and queue it again in its old place."""
+        """Free a gang's devices, requeue it at its former position, and emit `Evict`."""
         lost_gpu_s = self.holders(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
         self.requeue(holding, why, now, lost_gpu_s, spared if lost_gpu_s else "", detail)
@@ -911,7 +916,7 @@ class MachineState:
     def preempt(
         self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float, spared: str = ""
     ) -> None:
-        """Shrink a gang to some pods, or evict it if that is 0."""
+        """Preempt a running gang: shrink it to `pods` pods, or evict it entirely if `pods` is 0."""
         if holding.past_soft_limit and not holding.ending:
             why = effects.Eviction.SOFT_LIMIT
             self.overran[run_limits.workload(holding.gang)] = None
@@ -923,7 +928,7 @@ class MachineState:
             self.evict(holding, why, now, spared)
 
     def shrink(self, holding: holdings.Holding, pods: int, why: effects.Eviction, now: float) -> None:
-        """Take the devices of a gang's last pods away; it runs on as if it had started with so many."""
+        """Shrink a running gang to its first `pods` pods, free the devices of the rest, and emit `Refill`."""
         gang, before = holding.gang, holding.placement
         rest = replacements.located(self.snapshot.topology, gang, before.grants[:pods], self.scoring, self.tiers)
         rest = replace(rest, choices=before.choices[:pods])
@@ -942,7 +947,7 @@ class MachineState:
         spared: str = "",
         detail: str = "",
     ) -> None:
-        """Queue a gang that has lost its devices, in its old place."""
+        """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
         self.enqueue(holding.gang, holding.number, now)
         self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
         self._out.append(
@@ -950,13 +955,7 @@ class MachineState:
         )
 
     def check_invariants(self) -> None:
-        """Recompute the state from the held gangs and compare.
-
-        Raises
-        ------
-        InvariantError
-            Occupancy, ledger or queue contradict what the gangs hold.
-        """
+        """Raise `InvariantError` if the snapshot, the quota ledger or the queue is inconsistent with the holdings."""
         fresh = snapshots.empty(self.scoring.topology)
         for holding in self.held:
             if not holding.gang.minimum <= len(holding.placement.grants) <= holding.gang.size:
@@ -976,7 +975,7 @@ class MachineState:
             raise snapshots.InvariantError("a gang waits and holds devices at the same time")
 
     def take_down(self, snapshot: snapshots.Snapshot, nodes: bool = True) -> None:
-        """Apply failed GPUs and, unless `nodes` is false, nodes that are down."""
+        """Mark the machine's failed GPUs in `snapshot` and, if `nodes` is true, its cordoned and failed nodes."""
         rows = self.scoring.topology.row
         for node, gpu in sorted(self._failed_gpus):
             snapshot.set_gpu_failed(rows[node], gpu, True)
@@ -985,7 +984,7 @@ class MachineState:
 
 
 def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
-    """Return the device taints that every pod of a gang puts up with."""
+    """Return the device tolerations that all pods of a gang have in common."""
     several = [pod.device_tolerations for role in gang.roles for pod in (role.request, *role.request.alternatives)]
     if len(several) > 1:
         return node_admission.tolerated_by_each(several)
@@ -993,12 +992,12 @@ def tolerated_by_all(gang: gangs.Gang) -> tuple[node_admission.Toleration, ...]:
 
 
 def _behind_quota(gang: gangs.Gang, reserved: Reservation) -> reasons.Rejection:
-    """Return the refusal of a gang that has to leave quota to another one."""
+    """Build the rejection for a gang that waits because quota is reserved for another gang."""
     cause = Cause.of("BehindQuota", gang=reserved.owner.name, tenant=reserved.owner.tenant)
     return reasons.Rejection(gang.name, reasons.Reason.QUEUED, causes=(cause,))
 
 
 def _behind(entry: queues.Waiting, head: queues.Waiting | None) -> reasons.Rejection:
-    """Return the refusal of a gang that waits for its turn."""
+    """Build the rejection for a gang that only waits for its turn, naming the head of the queue."""
     behind = () if head is None or head is entry else (Cause.of("Behind", gang=head.gang.name),)
     return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, causes=behind)

@@ -1,4 +1,4 @@
-"""Which gangs may have to leave for another one, now or after their cooldown, and what room that would make."""
+"""Finds the gangs that a gang could preempt, now or after their cooldown, and the capacity that this would free."""
 
 from collections.abc import Set
 
@@ -9,9 +9,9 @@ from scheduler.snapshot import admissions, snapshots
 
 
 def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = False) -> set[str]:
-    """Return the gangs that are less important than one, or borrow what its tenant may take back.
+    """Return the running gangs that `gang` could preempt by priority or by reclaiming quota, plus terminating gangs.
 
-    With `partly`, those count too of which only some pods may leave.
+    With `partly`, include gangs of which only some pods are preemptible.
     """
     ledger = machine.ledger
 
@@ -31,9 +31,9 @@ def names(machine: decision_machine.Machine, gang: gangs.Gang, partly: bool = Fa
 def room_without(
     machine: decision_machine.Machine, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
-    """Return the most room that there can be when all gangs and pods have gone that may for a gang, and some further holders.
+    """Return the capacity that would be free if everything that `gang` can preempt, and `holders`, were gone.
 
-    kube-scheduler has pods leave by the `priority` of the pod that it places.
+    `priority` is the pod priority by which kube-scheduler would preempt foreign pods.
     """
     leaving, foreign = names(machine, gang, partly=True), machine.foreign
     grants = [grant for name in sorted(leaving) for grant in machine.held[name].placement.grants]
@@ -44,7 +44,7 @@ def room_without(
 
 
 def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gang) -> bool:
-    """Return whether a gang that waits may have quota and room without a victim, and all others that may leave for it."""
+    """Return whether a waiting gang could get quota and capacity by preempting `victim` and every other candidate."""
     ledger = machine.ledger
     if not (gang.tenant == victim.tenant or ledger.allows(gang) or ledger.entitled(gang)):
         return False
@@ -52,7 +52,7 @@ def gains(machine: decision_machine.Machine, gang: gangs.Gang, victim: gangs.Gan
 
 
 def selects_any(machine: decision_machine.Machine, gang: gangs.Gang, nodes: frozenset[str]) -> bool:
-    """Return whether the selectors and tolerations of a gang let a pod of it on one of some nodes."""
+    """Return whether the selectors and tolerations of any pod of the gang allow one of `nodes`."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
     return bool(admissions.of_any_pod(fleet, gang).lasting[rows].any())

@@ -1,4 +1,4 @@
-"""How the queue is served, as frozen values."""
+"""The immutable configuration of the queue, quotas and preemption."""
 
 import math
 from dataclasses import KW_ONLY, dataclass
@@ -8,27 +8,25 @@ from scheduler.gang.tenants import specs
 from scheduler.model import time_limits
 
 Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
-"""Which gangs may overtake the head of the queue.
+"""The queue policy, which determines the gangs that may overtake the head of the queue.
 
-`fifo` lets none, `skip` all that fit, `easy` those that fit and do not delay it. `quick` lets all that fit, those first that
-are expected to end soon, and reserves nodes for the first gang past its starvation deadline. `backfill` is Slurm's kind: it lets
-those that delay no gang ahead of them. Only the simulator offers it, to replay clusters that run Slurm.
+- `fifo`: none.
+- `skip`: any gang that fits.
+- `easy`: gangs that fit and do not delay the head.
+- `quick`: any gang that fits, short ones first. Nodes are reserved for the first gang past its starvation deadline.
+- `backfill`: gangs that delay no gang ahead of them. Only the simulator offers it, to replay Slurm clusters.
 """
 
 Way = Literal["preempt", "defragment"]
-"""How capacity is freed for a gang: others go, or others move."""
+"""How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Quota:
-    """GPUs of one tenant.
+    """The GPU quota of one tenant.
 
-    Attributes
-    ----------
-    nominal : int
-        GPUs that the tenant can always get back.
-    borrow : int
-        GPUs beyond `nominal` that it may use while other tenants leave theirs idle.
+    `nominal` GPUs are guaranteed and can always be reclaimed. The tenant may use up to `borrow` more while other
+    tenants leave theirs idle.
     """
 
     tenant: str
@@ -42,40 +40,40 @@ class Quota:
 
 @dataclass(frozen=True, slots=True)
 class QueueConfig:
-    """How gangs wait and who yields.
+    """The decision machine's settings for queueing, quotas, preemption and time limits.
 
     Attributes
     ----------
     quotas : tuple of Quota
-        Empty for no quotas at all; otherwise a tenant that is not named has none and waits.
+        Empty disables these quotas. Otherwise an unlisted tenant has no quota, and its gangs wait.
     tenants : tuple of Tenant
         The Tenant objects, which form one tree with `quotas`.
     preempt : bool
-        Gangs of higher priority may evict gangs of lower priority, and tenants may reclaim what others borrowed.
+        Gangs may evict lower-priority gangs, and tenants may reclaim borrowed quota.
     shrink : bool
-        Elastic gangs give up pods above their minimum where that suffices, instead of leaving whole. For programs that can stop
-        single pods, and ask for them again.
+        Preemption shrinks elastic gangs instead of evicting them, if that suffices. The caller must be able to stop
+        single pods and request them again.
     awaits_pods : bool
-        An evicted gang evicts nobody before a `GangChanged` says that it has pods again. For clusters, where no controller may
-        make them.
+        An evicted gang cannot preempt until a `GangChanged` reports that it has pods again. Live clusters need this,
+        because a gang may have no controller that recreates its pods.
     defragment : bool
-        Gangs of the same or a lower priority may be put elsewhere where that frees capacity.
+        Gangs of equal or lower priority may be moved to free capacity.
     offers : tuple of str
-        What `Machine.offer` looks for: ``preempt``, ``defragment``. Nothing of it is carried out.
+        The methods that `Machine.offer` may propose without applying them: ``preempt``, ``defragment``.
     move_after_s : float
-        Gangs that have run for less are not put elsewhere.
+        How long a gang must have run before it may be moved.
     reservation_s : float
-        Seconds within which a `Start` must be confirmed; 0 takes every start for confirmed at once.
+        The timeout for confirming a `Start`. With 0, every start counts as confirmed at once.
     easy_depth : int
-        Waiting gangs behind the head that ``easy`` and ``backfill`` look at in one pass.
+        How many gangs behind the head ``easy`` and ``backfill`` consider in one pass.
     patience_s : float
-        A gang that has waited so long gets nodes reserved for it: gangs behind it in the queue are excluded
-        until it starts. One gang at a time; 0 for never. In mode ``quick`` the latest starvation deadline, 0 for the default.
+        The wait after which nodes are reserved for a gang, one gang at a time, or 0 for never. In mode ``quick`` it
+        caps the starvation deadline, and 0 selects the default.
     least_bandwidth : int
-        Percent of the bandwidth that a gang would have on the empty fleet: it waits for that until its starvation deadline.
-        0 for any. Only where nobody has to leave for others, in the modes ``skip`` and ``quick``.
+        The percentage of its best possible bandwidth that a gang waits for, at most until its starvation deadline. 0
+        accepts any. Applies in modes ``skip`` and ``quick``, without preemption or defragmentation.
     limits : TimeLimits
-        For the gangs of tenants that have none of their own.
+        The default time limits for tenants that set none.
     """
 
     mode: Mode = "skip"

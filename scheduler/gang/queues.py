@@ -1,7 +1,7 @@
-"""Gangs that wait, in order, grouped by what they ask for.
+"""The queue of waiting gangs, grouped into "shapes" of gangs with identical requests.
 
-Two gangs of one shape ask for the same, so that one refusal speaks for all of them: a refused shape stays blocked until
-capacity appears that could matter. A pass over the queue therefore touches shapes, not gangs.
+One rejection applies to all gangs of a shape, and the shape stays blocked until relevant capacity is freed. The cost of
+a scheduling pass therefore depends on the number of shapes, not of gangs.
 """
 
 import heapq
@@ -29,32 +29,30 @@ ShapeKey = tuple[
     bool,
     object,
 ]
-"""Roles, constraint, minimum and domain; the tenant if quotas tell tenants apart; what it has to respect of other gangs;
-whether it is guaranteed; `Shape.lasts_s`, with all that advance reservations ask about if there are any.
-"""
+"""The fields that must be equal for two gangs to share a `Shape`; see `Queue._key`."""
 
 Key = tuple[int, float, int]
-"""Place in the queue: negated priority, starvation deadline (0 where the queue does not ask), then number of submission."""
+"""A queue position: negated priority, starvation deadline (0 outside mode ``quick``), and submission number."""
 
 
 @dataclass(slots=True, eq=False)
 class Waiting:
-    """One gang in the queue.
+    """The queue entry of one waiting gang.
 
     Attributes
     ----------
     turn : int
-        Number of the entry: a gang that comes back to its old place has another one.
+        A unique entry number. A gang that is requeued at its former position gets a new one.
     said : Reason or None
-        The reason that the outside was last given.
+        The last reported wait reason.
     furthest : int
-        The furthest stage of the reasons given, see `refusal_changes.STAGE`.
+        The highest `refusal_changes.STAGE` reported so far.
     search_after : float
-        Until then no moves are looked for again.
+        The earliest time for the next defragmentation search.
     absent : bool
-        It was evicted and its next pods may never come: nobody leaves for it, see `QueueConfig.awaits_pods`.
+        The gang was evicted and has no new pods yet, so it may not preempt; see `QueueConfig.awaits_pods`.
     priority_deadline : float
-        Its deadline against gangs of lower priority; infinite unless that is before the one in `key`.
+        When lower-priority gangs must stop overtaking it. Infinite unless that is before the deadline in `key`.
     """
 
     gang: gangs.Gang
@@ -71,55 +69,55 @@ class Waiting:
 
     @property
     def first_deadline(self) -> float:
-        """Return from when capacity may be reserved for it."""
+        """The earlier of the gang's two starvation deadlines, after which capacity may be reserved for it."""
         return min(self.key[1], self.priority_deadline)
 
     def is_between_deadlines(self, now: float) -> bool:
-        """Return whether gangs of its priority may still overtake it, and lower ones may not."""
+        """Return whether lower-priority gangs may no longer overtake this gang, while gangs of equal priority still may."""
         return self.priority_deadline <= now < self.key[1]
 
     @property
     def behind_equals(self) -> Key:
-        """Return the place between the gangs of its priority and those of a lower one."""
+        """A queue key that sorts after all gangs of this priority, and before all lower priorities."""
         return self.key[0], math.inf, sys.maxsize
 
     @property
     def priority_key(self) -> Key:
-        """Return `key` with the deadline against gangs of lower priority."""
+        """The queue key with `priority_deadline` in place of the normal starvation deadline."""
         return self.key[0], self.priority_deadline, self.number
 
     @property
     def number(self) -> int:
-        """Return its number of submission."""
+        """The gang's submission sequence number."""
         return self.key[-1]
 
 
 @dataclass(slots=True, eq=False)
 class Shape:
-    """Waiting gangs that ask for the same.
+    """A group of waiting gangs with identical requests, which share one cached rejection.
 
     Attributes
     ----------
     heap : list of (Key, int, Waiting)
-        Lazily cleaned: entries that are `gone` are skipped.
+        The entries. Those marked `gone` are removed lazily.
     refusal : Rejection or None
-        What the engine said last, None before it was asked.
+        The engine's last rejection, or None before the first.
     asked : int
-        Version of the snapshot that `refusal` speaks of.
+        The snapshot version on which `refusal` was computed.
     last_answer : tuple of (int, Rejection or None)
-        The answer on a later version of the snapshot; decides nothing.
+        The rejection for a later snapshot version. It is only reported, and affects no decision.
     last_question : tuple of (object, Rejection or None)
-        The same for questions from outside, which no event sees; with the version goes what is reserved for others.
+        The same for outside queries, keyed by version and reservations. Event handling never reads it.
     blocked : bool
-        Not to be asked again before capacity appears that could matter.
+        Whether placement is skipped until relevant capacity is freed.
     whole_gpus : int
-        Wholly free GPUs without which no gang of the shape can start.
+        A lower bound on the free whole GPUs that one gang needs.
     lasts_s : int
-        For how long its gangs are expected to run at most; 0 where the queue does not ask.
+        The gangs' expected run time, rounded up. 0 outside mode ``quick``.
     least_milli : int
-        What one of its gangs counts at least for the quota of its tenant; -1 before that was asked.
+        The minimum quota that one gang needs, in milli-GPUs, or -1 until it is computed.
     kept_nodes : frozenset of str
-        The reserved nodes that excluded the gang of which `refusal` speaks: they change without a new version.
+        The reserved nodes that were excluded for `refusal`. They can change without a new snapshot version.
     """
 
     key: ShapeKey
@@ -142,32 +140,32 @@ class Shape:
         return self.heap[0][2] if self.heap else None
 
     def block(self, refused: reasons.Rejection, version: int, kept_nodes: frozenset[str] = frozenset()) -> None:
-        """Remember why gangs of the shape do not fit on a version of the snapshot."""
+        """Cache the rejection for a snapshot version, and skip this shape until capacity is freed."""
         self.refusal, self.asked, self.blocked, self.kept_nodes = refused, version, True, kept_nodes
 
     def closed(self, free_gpus: int) -> bool:
-        """Return whether the engine would refuse the shape again, as far as that is certain without asking."""
+        """Return whether placement can be skipped, because the shape is blocked or still needs more than `free_gpus`."""
         return self.blocked or (self.refusal is not None and self.whole_gpus > free_gpus)
 
 
 Head = tuple[Key, int, Shape]
-"""A shape with the place and the turn of its first gang."""
+"""The queue key and entry number of a shape's first gang, and the shape."""
 
 
 @dataclass(slots=True, eq=False)
 class Queue:
-    """All waiting gangs, and the shapes that some of them have.
+    """All waiting gangs in queue order, also grouped into shapes of identical requests.
 
     Attributes
     ----------
     by_tenant : bool
-        Gangs of two tenants are never of one shape.
+        Whether gangs of different tenants always get different shapes.
     added : int
-        Entries ever made.
+        The number of entries ever added.
     of_tenant : Counter of str
-        Waiting gangs by tenant; only with `by_tenant`.
+        The number of waiting gangs of each tenant. Maintained only with `by_tenant`.
     by_run_time : bool
-        Neither are gangs that an advance reservation may treat differently.
+        Whether gangs that an advance reservation may treat differently get different shapes.
     """
 
     by_tenant: bool = False
@@ -180,7 +178,7 @@ class Queue:
     _priority_order: list[tuple[Key, int, Waiting]] = field(default_factory=list)
 
     def copy(self) -> "Queue":
-        """Return a queue of its own, with the same refusals."""
+        """Return an independent copy, including the cached rejections."""
         other = Queue(self.by_tenant, added=self.added, by_run_time=self.by_run_time)
         other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
         for key, turn, entry in self._order:
@@ -192,7 +190,7 @@ class Queue:
         return other
 
     def add(self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0) -> Waiting:
-        """Queue a gang in the place that its priority, its deadline and its number give it."""
+        """Insert a gang, ordered by priority, then starvation deadline (`due`), then submission `number`."""
         shape = self._shape(gang, lasts_s)
         self.added += 1
         entry = Waiting(gang, (-gang.priority, due, number), self.added, now, shape)
@@ -208,7 +206,7 @@ class Queue:
             insort(self._priority_order, (entry.priority_key, entry.turn, entry))
 
     def remove(self, name: str) -> Waiting | None:
-        """Take a gang out, None when it does not wait."""
+        """Remove and return the named gang's entry, or None if it is not queued."""
         entry = self.waiting.pop(name, None)
         if entry is not None:
             entry.gone = True
@@ -225,25 +223,28 @@ class Queue:
         return entry
 
     def unblock(self, free_gpus: int) -> None:
-        """Capacity appeared: shapes that `free_gpus` wholly free GPUs do not still rule out may be asked again."""
+        """After capacity was freed, allow new placement attempts for the shapes that need at most `free_gpus` whole GPUs."""
         for shape in self.shapes.values():
             if shape.whole_gpus <= free_gpus:
                 shape.blocked = False
 
     def forget(self) -> None:
-        """Ask all shapes again: nothing that was said of them holds any more."""
+        """Drop all cached rejections, so that every waiting gang is tried again."""
         for shape in self.shapes.values():
             shape.blocked, shape.refusal = False, None
             shape.last_answer = shape.last_question = -1, None
 
     def regroup(self, by_tenant: bool) -> None:
-        """Keep the shapes of tenants apart from now on, or no more."""
+        """Set whether gangs of different tenants get different shapes, and rebuild the shapes if that changed."""
         if by_tenant != self.by_tenant:
             self.by_tenant = by_tenant
             self._reshape()
 
     def follow_calendar(self, by_run_time: bool) -> None:
-        """Advance reservations have changed: ask all shapes again. They stay refused, so a starving gang keeps its nodes."""
+        """Unblock all shapes after the advance reservations changed, regrouping them if `by_run_time` changed.
+
+        The last rejections are preserved, so that a starving gang keeps its reserved nodes.
+        """
         if by_run_time != self.by_run_time:
             self.by_run_time, refusals = by_run_time, [entry.shape.refusal for _, _, entry in self._order]
             self._reshape()
@@ -260,7 +261,7 @@ class Queue:
             self._join(entry)
 
     def heads(self, free_gpus: int) -> list[Head]:
-        """Return a heap of the shapes that are not closed, by their first gangs."""
+        """Return a heap of the shapes that are worth trying to place, ordered by their first gang's queue position."""
         heap = [
             (first.key, first.turn, shape)
             for shape in self.shapes.values()
@@ -270,15 +271,13 @@ class Queue:
         return heap
 
     def head(self) -> Waiting | None:
-        """Return the first gang of all."""
         return self._order[0][2] if self._order else None
 
     def last(self) -> Waiting | None:
-        """Return the last gang of all."""
         return self._order[-1][2] if self._order else None
 
     def in_order(self) -> Iterator[Waiting]:
-        """Yield the gangs that wait now, in order; the queue may be changed meanwhile."""
+        """Yield the current entries in queue order. The queue may change during iteration, and new entries are skipped."""
         latest, place = self.added, 0
         while place < len(self._order):
             key, turn, entry = self._order[place]
@@ -291,11 +290,11 @@ class Queue:
         return [entry.gang.name for _, _, entry in self._order]
 
     def past_deadline(self, now: float) -> Iterator[Waiting]:
-        """Yield the gangs that are past their starvation deadline, in order; the queue stays as it is meanwhile."""
+        """Yield the gangs past their starvation deadline, in queue order. The queue must not change during iteration."""
         return _past(self._order, now, math.inf)
 
     def past_priority_deadline(self, now: float, above: float) -> Iterator[Waiting]:
-        """Yield the gangs above a priority that are past their `Waiting.priority_deadline` only, by priority and that time."""
+        """Yield the gangs with a priority over `above` that are past their `priority_deadline` but not their main deadline."""
         return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
 
     def lowest_priority(self) -> float:
@@ -303,22 +302,22 @@ class Queue:
         return self._order[-1][2].gang.priority if self._order else math.inf
 
     def deadline_of(self, entry: Waiting) -> float:
-        """Return from when capacity is reserved for a gang, given who else waits."""
+        """Return when capacity starts to be reserved for a gang. Its earlier deadline counts only if lower priorities wait."""
         return entry.first_deadline if entry.gang.priority > self.lowest_priority() else entry.key[1]
 
     def alike(self, gang: gangs.Gang, lasts_s: int = 0) -> Shape | None:
-        """Return the shape of a gang where others of it wait, None where none does."""
+        """Return the existing group of waiting gangs with the same requests as `gang`, or None."""
         return self.shapes.get(self._key(gang, lasts_s))
 
     def _shape(self, gang: gangs.Gang, lasts_s: int) -> Shape:
-        """Return the shape of a gang, made when it is the first of it."""
+        """Return the `Shape` that a gang belongs to, creating it if necessary."""
         key = self._key(gang, lasts_s)
         if key not in self.shapes:
             self.shapes[key] = Shape(key, _whole_gpus(gang), lasts_s)
         return self.shapes[key]
 
     def _key(self, gang: gangs.Gang, lasts_s: int) -> ShapeKey:
-        """Return what a gang has in common with all others of its shape."""
+        """Return the key by which gangs with identical requests and constraints are grouped."""
         return (
             gang.roles,
             gang.constraint,
@@ -336,7 +335,7 @@ class Queue:
         )
 
     def _join(self, entry: Waiting) -> None:
-        """Put an entry in the line of its shape."""
+        """Add an entry to its shape's heap, and update the counts by shape and by tenant."""
         heapq.heappush(entry.shape.heap, (entry.key, entry.turn, entry))
         entry.shape.count += 1
         if self.by_tenant:
@@ -356,19 +355,22 @@ def _past(order: list[tuple[Key, int, Waiting]], now: float, before: float) -> I
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:
-    """Return what decides, beside its roles, whether a gang may use the nodes of an advance reservation."""
+    """Return the fields, other than roles, that determine whether a gang may use an advance reservation's nodes."""
     return gang.tenant, gang.template, gang.serves, gang.expected_s, gang.time_limit_s
 
 
 def _whole_gpus(gang: gangs.Gang) -> int:
-    """Return the free whole GPUs that a gang can't do without; tainted ones and those of cordoned nodes do not count as free."""
+    """Return a lower bound on the free whole GPUs that a gang needs.
+
+    It is 0 for elastic gangs, and for gangs that may use tainted GPUs or cordoned nodes, which do not count as free.
+    """
     if gang.minimum < gang.size or any(_reaches_more(role.request) for role in gang.roles):
         return 0
     return sum(role.count * min(map(_gpus, (role.request, *role.request.alternatives))) for role in gang.roles)
 
 
 def _reaches_more(pod: requests.PodRequest) -> bool:
-    """Return whether a pod may have what is closed to others."""
+    """Return whether a pod tolerates device taints or node lifecycle taints, and so may use otherwise blocked capacity."""
     named = (toleration.key.startswith(node_admission.LIFECYCLE) for toleration in pod.nodes.tolerations)
     return bool(pod.device_tolerations) or any(named)
 

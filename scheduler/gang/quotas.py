@@ -1,8 +1,8 @@
-"""Tenants' quotas: what is theirs, what they may borrow, who has to give back.
+"""Quota accounting: each tenant's GPU usage, what it may borrow, and which gangs can be reclaimed.
 
-A gang counts with the pods that hold devices. It may start when its minimum is allowed, with as many pods as are.
-Where quotas name GPU models, a role may use each model whose quota could hold all roles that accept it: however the engine
-then mixes these models, no limit is exceeded.
+A gang is charged for its pods that hold devices, in milli-GPUs. It may start if its minimum size is within quota, with
+as many pods as the quota allows. With per-model quotas, a role may use a GPU model only if that model's quota could
+hold all roles that accept it. No mix of models that the engine chooses can then exceed a limit.
 """
 
 import bisect
@@ -20,16 +20,16 @@ from scheduler.placement.feasibility import refusals
 WHOLE = devices.WHOLE_GPU_MILLI
 
 NO_USE = accounts.Accounts(tenant_trees.Tree())
-"""Of a ledger without quotas, which never writes to it."""
+"""The shared empty accounts of ledgers without quotas, which never write to them."""
 
 
 def gpu_milli(gang: gangs.Gang) -> int:
-    """Return what a gang counts against its quota: of alternatives the largest, and MIG partitions as parts of GPUs."""
+    """Return a gang's quota cost in milli-GPUs, counting each role's largest alternative and MIG partitions as fractions."""
     return sum(map(_milli, gang.roles))
 
 
 def _milli(role: gangs.Role) -> int:
-    if not role.request.alternatives:  # the usual case, asked for every waiting gang in every pass
+    if not role.request.alternatives:  # Fast path: this runs for every waiting gang in every pass.
         return _of(role.count, role.request)
     return max(_of(role.count, pod) for pod in (role.request, *role.request.alternatives))
 
@@ -46,18 +46,18 @@ def _of(count: int, pod: requests.PodRequest) -> int:
 
 @dataclass(slots=True, eq=False)
 class Ledger:
-    """What every tenant uses, against what it may.
+    """Tracks each tenant's GPU usage and checks gangs against the quotas.
 
     Attributes
     ----------
     quotas : dict of tenant to Quota
-        Of all models together; empty where nothing is limited. Without a `tree`, the tree is made of these.
+        The quotas across all GPU models, or empty for no limits. Unless `use` is given, the tree is built from them.
     used : dict of tenant to int
-        GPU milli held by reserved and running gangs.
+        The milli-GPUs of reserved and running gangs.
     guaranteed : dict of tenant to int
         The part of `used` that guaranteed gangs hold.
     on_models : dict of gang name to Held
-        What running gangs hold of each model; only with Tenant objects.
+        Each running gang's usage by GPU model. Maintained only with Tenant objects.
     """
 
     quotas: dict[str, queue_config.Quota]
@@ -77,43 +77,41 @@ class Ledger:
 
     @property
     def tree(self) -> tenant_trees.Tree:
-        """Return the tree of tenants."""
         return self.use.tree
 
     def copy(self) -> "Ledger":
-        """Return a ledger of its own."""
         used, guaranteed, on_models = dict(self.used), dict(self.guaranteed), dict(self.on_models)
         use, shares = self.use.copy(), self.shares.copy()
         return Ledger(self.quotas, used, guaranteed=guaranteed, use=use, shares=shares, on_models=on_models)
 
     def trial(self) -> "Ledger":
-        """Return a ledger for `charge` alone, at no cost; it is valid until this one changes."""
+        """Return a cheap copy-on-write ledger for what-if calls to `charge`. It is valid until this ledger changes."""
         used, guaranteed, use = accounts.Overlay({}, self.used), accounts.Overlay({}, self.guaranteed), self.use.trial()
         return Ledger(self.quotas, used, guaranteed=guaranteed, use=use, shares=self.shares, on_models=self.on_models)
 
     def idle(self) -> "Ledger":
-        """Return a ledger of the same tenants in which nothing runs."""
+        """Return a ledger with the same quotas and zero usage."""
         return Ledger(self.quotas, use=accounts.Accounts(self.tree))
 
-    # What gangs count.
+    # The quota cost of gangs.
 
     def need(self, gang: gangs.Gang) -> int:
-        """Return the GPU milli that all pods of a gang count."""
+        """Return the quota cost of all pods of a gang, in milli-GPUs."""
         return gpu_milli(gang)
 
     def least(self, gang: gangs.Gang) -> int:
-        """Return the GPU milli without which a gang can't start: those of its minimum."""
+        """Return the quota cost of a gang at its minimum size, in milli-GPUs."""
         return self.need(minimum(gang))
 
     def on_model(self, gang: gangs.Gang, model: str) -> int:
-        """Return what some pods of a running gang count for one model, or for `ANY`."""
+        """Return the milli-GPUs that a running gang, or a part of one, is charged for a GPU model, or in total for `ANY`."""
         return dict(self._held(gang)).get(model, 0) if model else self.need(gang)
 
     def _held(self, gang: gangs.Gang) -> list[tuple[str, int]]:
         return _divided(self.need(gang), self.on_models.get(gang.name, ()))
 
     def charge(self, gang: gangs.Gang, sign: int) -> None:
-        """Add (+1) or take off (-1) what a gang holds. One that waits counts for the open model that weighs most."""
+        """Add (+1) or subtract (-1) a gang's usage. A waiting gang is charged to its usable GPU model of highest weight."""
         held = self.on_models.get(gang.name, ())
         if self.tree.fair and gang.name not in self.on_models:
             weights = self.tree[gang.tenant].gpu_weights
@@ -123,7 +121,7 @@ class Ledger:
         self._count(gang, sign, held)
 
     def book(self, gang: gangs.Gang, sign: int, now: float, held: cluster_models.Held = ()) -> None:
-        """Do as `charge` for a gang that does start or end, so that it counts as past use too."""
+        """Record a gang's real start (+1) or end (-1): update its tenant's usage and the fair-share history."""
         self._count(gang, sign, held)
         for name in self.tree[gang.tenant].path if self.tree.fair else ():
             self.shares.update(self.use, name, now)
@@ -136,14 +134,14 @@ class Ledger:
         for model, milli in _divided(need, held) if held else ():
             self.use.add(gang.tenant, model, sign * milli)
 
-    # Who may start, and on which models.
+    # Which gangs may start, and on which GPU models.
 
     def usable(self, gang: gangs.Gang) -> frozenset[str]:
-        """Return the models that any pod of a gang can get, whatever its quota."""
+        """Return the GPU models that at least one pod of the gang can use, ignoring quota."""
         return frozenset[str]().union(*(self.tree.models.usable(role.request) for role in gang.roles))
 
     def _by_role(self, gang: gangs.Gang) -> list[dict[str, int]]:
-        """Return for each role with GPUs the models that it may get, each with what all roles need that may get it."""
+        """For each role with GPUs, map its usable GPU models to the total milli-GPUs of all roles that can use that model."""
         roles = [(self.tree.models.usable(role.request), _milli(role)) for role in gang.roles]
         needs = {model: sum(milli for own, milli in roles if model in own) for usable, _ in roles for model in usable}
         return [{model: needs[model] for model in sorted(usable)} for usable, _ in roles if usable]
@@ -157,7 +155,10 @@ class Ledger:
         return found
 
     def _nearest(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
-        """Return what a role lacks on its best model: one that is open, else one that is its own, else one that can be."""
+        """Return a role's quota excess on its most promising GPU model, or `NONE` if some model has enough quota.
+
+        Models whose quota could ever suffice come first, then those within nominal quota, then the smallest excess.
+        """
         idle = accounts.Accounts(self.tree)
 
         def distance(each: accounts.Excess) -> tuple[bool, bool, int]:
@@ -169,7 +170,7 @@ class Ledger:
         return min(found, key=distance) if all(each.milli for each in found) else accounts.NONE
 
     def excess(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> accounts.Excess:
-        """Return the limits that keep a gang from starting, or from growing beyond what it `had`."""
+        """Return which quota limit a gang would exceed, and by how much, by starting or by growing from `had`."""
         need = self._more(gang, had)
         found = self.use.excess(gang.tenant, ANY, need)
         if not self.tree.by_model or need <= 0:
@@ -183,9 +184,9 @@ class Ledger:
         return found
 
     def models(self, gang: gangs.Gang, own: bool = False) -> set[str]:
-        """Return the models for which a waiting gang has quota, or else comes nearest to it.
+        """Return the GPU models for which a waiting gang has quota. A role with none contributes its closest model.
 
-        With `own`, only those within the nominal quota, for each role that has any such.
+        With `own`, a role that can avoid borrowing contributes only the models within nominal quota.
         """
         found = set[str]()
         for needs in self._by_role(gang):
@@ -195,17 +196,17 @@ class Ledger:
         return found
 
     def restricted(self, gang: gangs.Gang, own: bool = False) -> gangs.Gang:
-        """Return a waiting gang that accepts only its `models`; the same object if that excludes none."""
+        """Return a waiting gang restricted to the GPU models that it has quota for; the same object if none is excluded."""
         return self._only(gang, self.models(gang, own)) if self.tree.by_model else gang
 
     def restricted_running(self, gang: gangs.Gang, had: gangs.Gang) -> gangs.Gang:
-        """Return a running gang whose new pods accept only models for which it has quota, counting what it `had`."""
+        """Return a growing gang restricted to the GPU models with enough quota for its increase over `had`."""
         has = dict(self._held(had))
         needs = {model: need - has.get(model, 0) for each in self._by_role(gang) for model, need in each.items()}
         return self._only(gang, {model for model in needs if not self._excess_on(gang, model, needs[model]).milli})
 
     def on_same_models(self, gang: gangs.Gang) -> gangs.Gang:
-        """Return a running gang that accepts only the models which it holds, if quotas tell models apart."""
+        """Return a running gang restricted to the GPU models that it holds now, if quotas are set by model."""
         return self._only(gang, {model for model, _ in self._held(gang)}) if self.tree.by_model else gang
 
     def _only(self, gang: gangs.Gang, models: set[str]) -> gangs.Gang:
@@ -213,10 +214,10 @@ class Ledger:
         return gang if every else cluster_models.restricted(gang, self.tree.models.in_fleet(models))
 
     def beyond_guarantee(self, gang: gangs.Gang, need: int | None = None) -> int:
-        """Return the GPU milli by which a gang would take the guaranteed ones of its tenant above the nominal quota.
+        """Return by how many milli-GPUs a gang would take its tenant's guaranteed gangs over the nominal quota, or 0.
 
-        No eviction helps then, since these gangs do not leave. `need` is what it asks for, by default its minimum.
-        The Tenant objects of others do not limit a tenant that has none.
+        Preemption cannot help then, because guaranteed gangs are not evicted. `need` defaults to the gang's minimum
+        size. A tenant without a Tenant object is not limited just because others have one.
         """
         if not (gang.guaranteed and self.quotas) or (self.tree.fair and gang.tenant not in self.quotas):
             return 0
@@ -225,12 +226,9 @@ class Ledger:
         return max(0, after - self._quota(gang.tenant).nominal * WHOLE) if need > 0 else 0
 
     def startable(self, gang: gangs.Gang, own: bool = False) -> gangs.Gang:
-        """Return a gang with as many of its first pods as may start now, at least its minimum, and `restricted`.
+        """Trim a gang to the size and the GPU models that its quota allows now, but not below its minimum size.
 
-        Parameters
-        ----------
-        own : bool
-            Pods above the minimum stay within the tenant's nominal quota: others leave for the gang.
+        With `own`, pods above the minimum may not borrow. This is used when the gang preempts others.
         """
         if not self.quotas or gang.minimum == gang.size:
             return self.restricted(gang, own)
@@ -244,17 +242,11 @@ class Ledger:
         return self.restricted(gang if allowed == len(sizes) else gangs.first(gang, sizes[max(0, allowed - 1)]), own)
 
     def allows(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> bool:
-        """Return whether a gang may start, or may become what is asked of the one that runs.
+        """Return whether quota allows a gang to start, or to grow from its already charged part `had`.
 
-        Parameters
-        ----------
-        had : Gang, optional
-            What counts already of the one that runs.
-
-        Notes
-        -----
-        A tenant of the file may within its nominal quota always; beyond it up to the borrowing limit, as long as all of them
-        together stay within the sum of the nominal quotas. A Tenant object may as long as no limit on its path is exceeded.
+        A tenant from the quota file can always use its nominal quota. It can borrow up to its limit while all tenants
+        of the file stay within the sum of their nominal quotas. A Tenant object must stay within its own limit and
+        those of all its ancestors.
         """
         if not self.quotas:
             return True
@@ -263,11 +255,11 @@ class Ledger:
         )
 
     def allows_more(self, tenant: str, need: int) -> bool:
-        """Return whether a tenant may hold so much more, of all models together."""
+        """Return whether a tenant's quota across all GPU models allows `need` more milli-GPUs."""
         return not self.use.excess(tenant, ANY, need).milli if self.quotas else need <= 0
 
     def allowed(self, gang: gangs.Gang, most: int) -> int:
-        """Return how many gangs like one may start, up to `most`."""
+        """Return how many copies of a gang the quota would allow to start, up to `most`."""
         trial = self.trial()
         for number in range(most):
             if not trial.allows(gang):
@@ -276,7 +268,7 @@ class Ledger:
         return most
 
     def refusal(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> reasons.Rejection | None:
-        """Say why a gang may not start, or may not grow; None when it may."""
+        """Return the quota rejection for starting a gang, or for growing it from `had`; None if quota allows it."""
         if self.allows(gang, had):
             return None
         need = self._more(gang, had)
@@ -290,19 +282,19 @@ class Ledger:
         return _rejection(gang, found.milli, never.milli > 0, *causes)
 
     def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
-        """Return the refusal of a guaranteed gang that would have to borrow."""
+        """Build the rejection for a guaranteed gang that would have to borrow quota."""
         nominal, held = self._quota(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.beyond_guarantee(gang, need)
         return _rejection(gang, missing, permanent, Cause.of("Guaranteed", used=held, nominal=nominal, need=need))
 
     def _more(self, gang: gangs.Gang, had: gangs.Gang | None) -> int:
-        """Return the GPU milli that a gang needs to start, or beyond what it has already."""
+        """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `had`."""
         return self.least(gang) if had is None else self.need(gang) - self.need(had)
 
     def _quota(self, tenant: str) -> queue_config.Quota:
         return self.quotas.get(tenant) or queue_config.Quota(tenant, 0)
 
-    # What is a tenant's own, and what it borrows.
+    # Nominal quota and borrowing.
 
     def _is_own(self, gang: gangs.Gang) -> bool:
         """Return whether all pods of a gang are within its tenant's nominal quota."""
@@ -319,14 +311,14 @@ class Ledger:
         return gang.tenant in self.quotas and self._is_own(minimum(gang))
 
     def scope(self, gang: gangs.Gang) -> accounts.Excess:
-        """Return below which node, and of which model, victims give back the quota that a gang lacks."""
+        """Return the tenant subtree and GPU model in which victims must free quota for the gang, with the amount."""
         found = self.excess(gang)
         return found._replace(node=gang.tenant) if not found.milli or found.node == tenant_trees.FILE else found
 
     def lacking(self, gang: gangs.Gang, own: bool) -> int:
-        """Return the GPU milli that have to be given back before a gang may start.
+        """Return the milli-GPUs of quota that must be freed before a gang can start.
 
-        With `own` it starts without borrowing, if only its own tenant can give back what it lacks.
+        With `own`, a gang that is blocked by its own tenant's limit must also fit without borrowing.
         """
         found = self.scope(gang)
         if not own or found.node != gang.tenant:
@@ -335,11 +327,11 @@ class Ledger:
         return max(found.milli, self.use.of(gang.tenant, found.model) + self.least(gang) - nominal)
 
     def borrows(self, tenant: str) -> bool:
-        """Return whether a tenant holds more than is its own."""
+        """Return whether a tenant uses more than its nominal quota."""
         return self.use.borrows(tenant) if self.quotas else self.used.get(tenant, 0) > 0
 
     def reaches(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang could start if its tenant held nothing, and the others no more than is theirs."""
+        """Return whether quota would allow a gang if its tenant ran nothing else and no other tenant borrowed."""
         use, tenant = self.use, gang.tenant
         by_role = self._by_role(minimum(gang)) if self.tree.by_model else []
         on_models = all(any(use.reaches(tenant, *each) for each in needs.items()) for needs in by_role)
@@ -347,9 +339,10 @@ class Ledger:
         return able or not self.quotas
 
     def uses_up(self, gang: gangs.Gang, other: gangs.Gang) -> bool:
-        """Return whether a gang that starts takes quota without which another one can't start.
+        """Return whether starting `gang` would leave too little quota for the waiting gang `other`.
 
-        What the tenant of the other gang holds by now will get free for that one, if not for its own later gangs.
+        If their tenants differ, the current usage of the tenant of `other` is ignored, since it will be freed for
+        `other`.
         """
         same = gang.tenant == other.tenant
         if not self.least(gang) or (not same and self.entitled(gang)):
@@ -361,35 +354,32 @@ class Ledger:
         trial.charge(self.startable(gang), +1)
         if same or not self.tree.fair:
             return not trial.allows(other)
-        found = trial.excess(other)  # a limit that the two do not share is no reason to wait
+        found = trial.excess(other)  # A limit that the two tenants do not share is no reason to wait.
         return found.milli > 0 and found.node in (*self.tree[gang.tenant].path, tenant_trees.ROOT)
 
     def exceeds_own(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang has to borrow even where its tenant holds nothing else."""
+        """Return whether a gang's minimum size alone exceeds its tenant's nominal quota, so that it always has to borrow."""
         if self.tree.by_model:
             return not self.idle()._is_own(minimum(gang))
         return self.least(gang) > self.tree[gang.tenant].limit().nominal
 
     def goes_before(self, gang: gangs.Gang, other: gangs.Gang, now: float) -> bool:
-        """Return whether of two gangs that borrow, and have the same priority, one goes first by its tenant's share."""
+        """Return whether fair sharing puts `gang` ahead of `other`, a borrowing gang of equal priority in another tenant."""
         rivals = self.tree.fair and gang.priority == other.priority and gang.tenant != other.tenant
         return rivals and self.shares.goes_before(self.use, gang.tenant, other.tenant, now) and not self.entitled(other)
 
     def claims(self, gang: gangs.Gang) -> list[str]:
-        """Return what an entitled gang reclaims by: the models of its own quota, and `ANY` for a quota that names none."""
+        """Return the GPU models whose quota a gang may reclaim, with `ANY` for a quota that names no model."""
         stated = self.tree[gang.tenant].stated
         models = self.models(minimum(gang), own=True) if self.tree.by_model else ()
         return sorted({model if model in stated else ANY for model in models}) or [ANY]
 
     def is_borrowed(self, running: gangs.Gang, from_tenant: str | None = None, claims: Sequence[str] = (ANY,)) -> bool:
-        """Return whether a running gang is beyond the nominal quota of its tenant.
+        """Return whether a running gang's tenant is above its nominal quota for the GPUs that the gang uses.
 
-        Parameters
-        ----------
-        from_tenant : str, optional
-            It is borrowed from this one: its ancestors exceed their quotas too, up to the one that both have.
-        claims : sequence of str
-            See `claims`. A quota for a model goes before another tenant's quota for any model.
+        With `from_tenant`, its ancestors below the common ancestor of both tenants must be above their quotas too.
+        `claims` are the GPU models to check. A quota for a specific model takes precedence over another tenant's quota
+        for any model.
         """
         use, tenant = self.use, running.tenant
         if not self.tree.fair:
@@ -403,15 +393,10 @@ class Ledger:
         )
 
     def borrowed(self, running: Iterable[gangs.Gang], by: gangs.Gang | None = None) -> list[gangs.Gang]:
-        """Return the gangs with which tenants exceed their nominal quota, newest first.
+        """Return the gangs that run on borrowed quota, in the order of `running`, which should be newest first.
 
-        Parameters
-        ----------
-        running : iterable of Gang
-            With the pods that count, newest first. A tenant's gangs are listed as long as what is left without those
-            listed exceeds its quota.
-        by : Gang, optional
-            Only what this one may reclaim.
+        A tenant's gangs are listed until the rest fit in its nominal quota. With `by`, only quota that this gang may
+        reclaim counts.
         """
         left, borrowers = self.trial(), []
         whose = (None, (ANY,)) if by is None else (by.tenant, self.claims(by))
@@ -423,18 +408,18 @@ class Ledger:
 
 
 def minimum(gang: gangs.Gang) -> gangs.Gang:
-    """Return the pods without which a gang can't start."""
+    """Return an elastic gang reduced to the smallest size at which it can start, and any other gang unchanged."""
     return gangs.first(gang, sum(refusals.smallest(gang))) if 0 < gang.min_member < gang.size else gang
 
 
 def _divided(milli: int, held: cluster_models.Held) -> list[tuple[str, int]]:
-    """Divide what a gang counts among its models, as it holds them."""
+    """Split `milli` across GPU models in proportion to the amounts in `held`."""
     total = sum(part for _, part in held)
     return [(model, milli * part // total) for model, part in held]
 
 
 def _rejection(gang: gangs.Gang, missing_milli: int, permanent: bool, *causes: Cause) -> reasons.Rejection:
-    """Return a refusal by the quota, with what is missing in whole GPUs."""
+    """Build a quota rejection, with the shortage rounded up to whole GPUs."""
     return reasons.Rejection(
         gang.name,
         reasons.Reason.QUOTA,

@@ -1,7 +1,7 @@
-"""When a waiting gang's reason is news.
+"""Decides when a change in a gang's wait reason is worth reporting.
 
-A queue that moves makes reasons flicker: with every start and end somewhere the same gang lacks now GPUs, now GPUs on one
-node, now a rack. An Event for each is noise. A gang hears how far it came; `Machine.why` always has the reason of now.
+In a busy cluster the reason flaps: a gang lacks GPUs, then GPUs on one node, then a rack. An Event for each change
+would be noise, so only progress to a later check is reported. `Machine.why` always has the current reason.
 """
 
 from scheduler.model import reasons
@@ -30,26 +30,17 @@ _ORDER = (
 )
 
 STAGE = {reason: stage for stage, some in enumerate(_ORDER) for reason in some}
-"""How far a gang came before it was refused: its turn, devices, what they need beside them, their shape, the topology.
+"""The position of each reason in the order of checks: queue, devices, other resources, device layout, topology.
 
-The quota is no stage: it holds a gang back whatever is free.
+Quota has no stage, because it blocks a gang regardless of free capacity.
 """
 
 
 def is_news(said: Reason | None, furthest: int, reason: Reason) -> bool:
-    """Return whether the reason why a gang waits is news.
+    """Return whether a wait reason is worth reporting: it has a later `STAGE` than before, or switches to or from quota.
 
-    Parameters
-    ----------
-    said : Reason or None
-        The reason that was given last in this stay in the queue.
-    furthest : int
-        The largest `STAGE` of the reasons given, -1 for none.
-
-    Notes
-    -----
-    A later stage than ever is news, an earlier or equal one is not. That the tenant's quota took over from the fleet, or
-    the fleet from the quota, is always news: another person can do something about it.
+    `said` is the last reason reported since the gang was queued, and `furthest` the highest stage reported, or -1. A
+    switch between quota and capacity always counts, because a different person can fix it.
     """
     if (said is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True

@@ -1,7 +1,7 @@
-"""Devices for some pods of a gang, beside those that run: replacements, and pods that were added.
+"""Places replacement pods and added pods next to the running pods of a gang.
 
-The pods that run do not move, so a replacement is looked for from the tightest domain that holds them upwards, never
-above what the gang, its role and its segment require.
+Running pods do not move. The search starts in the smallest domain that contains them, and widens up to the level that
+the gang, the role and the segment require.
 """
 
 from collections import Counter
@@ -17,27 +17,27 @@ from scheduler.placement.packing import assigned_domains, role_choice
 from scheduler.snapshot import snapshots, topologies, trees
 
 Kept = Mapping[int, snapshots.Grant]
-"""Grants of the pods that stay, by rank."""
+"""The grants of a gang's pods that keep running, by rank."""
 
 NO_CHOICES: Mapping[int, int] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
 class _Group:
-    """Missing pods of one role (and segment, where it has segments) that go into one search.
+    """Missing pods of one role or segment that are placed in a single search.
 
     Attributes
     ----------
     mates : tuple of int
-        Ranks that run of the smallest segment around the pods of which any runs; of the role, where it has no segments.
+        The running ranks of the smallest enclosing segment that has any, or of the role if it has no segments.
     beside : tuple of str
-        Levels at which they share a domain with their mates.
+        The levels at which the missing pods must share a domain with `mates`.
     together : str
-        Level at which they share one among themselves: that of a segment that is missing whole; "" for none.
+        If a whole segment is missing, the level at which its pods must share a domain. Otherwise "".
     segment : Segment or None
-        The segments in that one.
+        The segments nested in that missing segment.
     whole : tuple of Role
-        Roles that share a domain, where they are missing whole: `ranks` are those of all their pods.
+        Co-located roles that are missing entirely. `ranks` then covers all their pods.
     """
 
     role: gangs.Role
@@ -58,23 +58,12 @@ def fill(
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     chosen: Mapping[int, int] = NO_CHOICES,
 ) -> placements.Placement | reasons.Rejection:
-    """Find devices for the pods of a gang that have none.
+    """Place a gang's missing pods near its running ones, and return the whole gang's placement or a rejection.
 
-    Parameters
-    ----------
-    snapshot : Snapshot
-        What `kept` holds is taken in it. Unchanged in the end.
-    kept : Mapping
-        Empty for a gang that is placed anew.
-    chosen : Mapping
-        Which of its requests each pod that stays has, as `choices` returns it.
-
-    Returns
-    -------
-    Placement
-        Of the whole gang, with the kept grants as they are.
+    `kept` has the running pods' grants, which must already be allocated in `snapshot`. If it is empty, the gang is
+    placed from scratch. `chosen` has those pods' request alternatives; see `choices`. The snapshot is left unchanged.
     """
-    score = score.for_gang(gang)  # the parts that are placed below name no policy
+    score = score.for_gang(gang)  # The partial gangs that are placed below do not name a policy.
     search, policy = searches.Search(snapshot, score, tiers), score.policy.metadata.name
     if not kept:
         anew = label_values.place(search, gang)
@@ -100,7 +89,7 @@ def fill(
 
 
 def choices(before: placements.Placement, kept: Kept) -> dict[int, int]:
-    """Return which of its requests each pod that stays has, by its rank now."""
+    """Return the index of the request alternative that each pod in `kept` got in `before`, by its new rank."""
     if not before.choices:
         return {}
     picks = {id(grant): pick for grant, pick in zip(before.grants, before.choices, strict=True)}
@@ -114,7 +103,7 @@ def located(
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> placements.Placement:
-    """Describe grants that were not chosen just now: their tightest domain and predicted bandwidth; no score terms."""
+    """Build a `Placement` from existing grants, with their smallest common domain and predicted bandwidth but no score."""
     nodes = [grant.node for grant in grants]
     domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
     level = fleet.tree.levels[int(fleet.tree.level[domain])]
@@ -124,7 +113,7 @@ def located(
 
 
 def hold_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:
-    """Take all grants, also on nodes that are down, or none; say what is not free, "" when all were taken."""
+    """Allocate all grants or none, even on unschedulable nodes; return "" on success, otherwise the conflict."""
     taken: list[snapshots.Grant] = []
     for grant in grants:
         try:
@@ -138,7 +127,7 @@ def hold_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) ->
 
 
 def _groups(gang: gangs.Gang, kept: Kept) -> Iterator[_Group]:
-    """Yield what is missing: groups of roles that are missing whole, and then the others in rank order."""
+    """Split a gang's missing pods into search groups: entirely missing co-located roles first, then the rest by rank."""
     first, lost = 0, set[str]()
     for roles in gang.groups:
         own = {role.name for role in roles}
@@ -154,18 +143,18 @@ def _groups(gang: gangs.Gang, kept: Kept) -> Iterator[_Group]:
 
 
 def _of_role(role: gangs.Role, ranks: Sequence[int], kept: Kept) -> Iterator[_Group]:
-    """Yield what is missing of a role."""
+    """Split a role's missing pods into groups that are each placed in one search."""
     if role.segment:
         yield from _of_segments(_Group(role, tuple(ranks)), role.segment, kept)
         return
     missing, mates = _parted(ranks, kept)
-    # Caps count the pods that run too, so that each pod is placed beside all the others.
+    # Caps count running pods too, so the missing pods are placed one at a time.
     for part in ((rank,) for rank in missing) if role.request.caps else [missing] if missing else []:
         yield _Group(role, part, mates)
 
 
 def _of_segments(around: _Group, segment: gangs.Segment, kept: Kept) -> Iterator[_Group]:
-    """Yield what is missing of the segments in a larger one, or in a role."""
+    """Yield a search group for each segment within `around` that has missing pods, descending into nested segments."""
     for start in range(0, len(around.ranks), segment.size):
         ranks = around.ranks[start : start + segment.size]
         missing, mates = _parted(ranks, kept)
@@ -186,10 +175,10 @@ def _parted(ranks: Sequence[int], kept: Kept) -> tuple[tuple[int, ...], tuple[in
 def _place(
     search: searches.Search, gang: gangs.Gang, group: _Group, grants: Kept
 ) -> placements.Placement | reasons.Rejection:
-    """Search from the tightest domain of those that run upwards; the refusal is that of the largest domain allowed.
+    """Place a group of missing pods, trying ever larger domains around the running pods.
 
-    What role and segment require binds new pods to those of the same role or segment that run. Where none runs, they may go
-    to another domain, all of them.
+    On failure, return the rejection for the largest allowed domain. A role's or segment's required level ties new pods
+    to its running pods. If it has none, the new pods may go to another domain together.
     """
     alone = gangs.TopologyConstraint(_finest(search.tree, _unbound(gang, group, grants)))
     role = gangs.Role(group.role.name, len(group.ranks), group.role.request, alone, group.segment, places=group.places)
@@ -210,7 +199,7 @@ def _place(
 
 
 def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> Iterator[str]:
-    """Yield the domains that have as many pods of a role as its request allows there, or pods that it keeps off."""
+    """Yield the domains where a role may not add pods, because its cap is reached or an anti-affine role runs there."""
     own = _nodes(gang, role, grants)
     for name, most in role.request.caps:
         level = tree.level_index(name)
@@ -225,7 +214,7 @@ def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: 
 
 
 def _climb(fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept) -> Iterator[int]:
-    """Yield domains around the pods that run, tightest first, up to the largest that every requirement allows."""
+    """Yield the domains that contain the running pods, from the smallest to the largest that the required levels allow."""
     tree = fleet.tree
     mates = [grants[rank].node for rank in group.mates]
     beside, shared = _beside(tree, gang, group.role, grants)
@@ -241,17 +230,17 @@ def _climb(fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: 
 
 
 def _unbound(gang: gangs.Gang, group: _Group, grants: Kept) -> tuple[str, ...]:
-    """Return the levels at which a group shares a domain that need not be one of running pods."""
+    """Return the levels at which a group's pods must share a domain, but are not tied to one by running pods."""
     return group.together, *(() if _nodes(gang, group.role, grants) else (group.role.constraint.required,))
 
 
 def _nodes(gang: gangs.Gang, role: gangs.Role, grants: Kept) -> list[int]:
-    """Return the nodes of the pods of a role that run."""
+    """Return the node index of each pod of `role` that has a grant."""
     return [grants[rank].node for rank, other, _ in gang.ranks() if other is role and rank in grants]
 
 
 def _beside(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> tuple[list[int], str]:
-    """Return the nodes of the pods that run of a role's group, and the level at which it shares their domain; "" for none."""
+    """Return the nodes of the placed pods in a role's co-location group, and the level that the group requires or ""."""
     group = next((roles for roles in gang.groups if role.name in [other.name for other in roles]), ())
     own = {other.name for other in group}
     nodes = [grants[rank].node for rank, other, _ in gang.ranks() if other.name in own and rank in grants]
@@ -264,7 +253,7 @@ def _finest(tree: trees.CompiledTree, levels: Iterable[str]) -> str:
 
 
 def _crowded(fleet: topologies.Topology, gang: gangs.Gang, grants: Kept) -> reasons.Rejection | None:
-    """Return the refusal when the pods together break a role's spread."""
+    """Return a rejection if the grants put more pods of a role in one domain than its spread limit allows, else None."""
     rank = 0
     for role in gang.roles:
         nodes = [grants[r].node for r in range(rank, rank + role.count) if r in grants]

@@ -1,4 +1,4 @@
-"""Time limits: which ones apply to a gang, and what follows for one that has run for some time."""
+"""Computes a gang's effective time limits, and which of them a running gang has reached."""
 
 import math
 from dataclasses import replace
@@ -8,14 +8,14 @@ from scheduler.gang import holdings
 from scheduler.model import gangs, time_limits
 
 REMEMBERED = 2000
-"""Workloads of which it is remembered that they were preempted past their soft limit."""
+"""The maximum number of workloads that are remembered as preempted past their soft time limit."""
 
 OF_POD = "Pod/"
-"""How the template of a standalone pod begins."""
+"""The prefix of `Gang.template` for a standalone pod."""
 
 
 class Limits(NamedTuple):
-    """The limits of one gang in seconds; infinite for none."""
+    """A gang's minimum runtime and its soft and hard time limits, in seconds. An absent limit is infinite."""
 
     min_runtime_s: float
     soft_limit_s: float
@@ -26,7 +26,10 @@ UNLIMITED = Limits(0.0, math.inf, math.inf)
 
 
 def of(gang: gangs.Gang, administered: time_limits.TimeLimits) -> Limits:
-    """Return a gang's limits. Its own can only shorten the administrator's, and the minimum runtime outlasts a soft limit."""
+    """Combine a gang's time limits with the administrator's, taking the shorter of each.
+
+    The soft limit is never shorter than the minimum runtime.
+    """
     least_s = administered.min_runtime_s or 0.0
     if not (least_s or gang.time_limit_s or gang.soft_limit_s or administered.limit_s or administered.soft_limit_s):
         return UNLIMITED
@@ -35,7 +38,7 @@ def of(gang: gangs.Gang, administered: time_limits.TimeLimits) -> Limits:
 
 
 def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Holding:
-    """Return a holding with what its limits mean now, and with the time at which that changes."""
+    """Return the holding with its `protected` and `past_soft_limit` flags and its next check time updated for `now`."""
     if limits == UNLIMITED and not (holding.past_soft_limit or holding.check_at < math.inf):
         return holding
     protected_until, soft_at, evicted_at = (holding.started_at + each for each in limits)
@@ -44,6 +47,6 @@ def timed(holding: holdings.Holding, limits: Limits, now: float) -> holdings.Hol
 
 
 def workload(gang: gangs.Gang) -> str:
-    """Return what a gang has in common with its replacement: a controller gives the next pod another name."""
+    """Return a key that identifies a gang across evictions: its template if new pods get new names, otherwise its name."""
     renamed = gang.serves or (gang.movable and gang.template.startswith(OF_POD))
     return f"{gang.tenant}:{gang.template}" if renamed and gang.template else gang.name

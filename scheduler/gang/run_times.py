@@ -1,8 +1,8 @@
-"""How long gangs are expected to run: the median of the latest runs of their like.
+"""Estimates a gang's run time as the median of the latest runs of similar gangs.
 
-The likes of a gang, nearest first: its tenant's gangs of the same template and size, those of any size, then what its
-submitter declares, its tenant's gangs of about its size, and those of all tenants. A declaration comes after the history: it
-can be wrong for ever, and where short gangs go first, that would pay.
+The first available source is used: the tenant's gangs of the same template and size, that template at any size, the
+declared run time, the tenant's gangs of similar size, and the gangs of all tenants. History comes before the
+declaration, because understating it would pay off indefinitely in a queue that favours short gangs.
 """
 
 import statistics
@@ -14,33 +14,29 @@ from functools import lru_cache
 from scheduler.model import gangs
 
 LATEST = 15
-"""Runs of each kind that count. Odd, so that the median is one of them."""
+"""The number of recent runs stored for each category. It is odd, so that the median is an actual run."""
 
 TELLING_OWN = 3
-"""Runs of a template from which on they tell something of the next: one may have failed, or was deleted."""
+"""The number of runs of a template needed for a reliable estimate. A single run may have failed or been deleted."""
 
 TELLING = 5
-"""Runs of other templates of a tenant from which on they tell something of a new one."""
+"""The number of runs of a tenant's other templates needed for a reliable estimate for a new template."""
 
 KINDS = 2000
-"""Kinds of gangs that are remembered; the one that has not run for longest goes first."""
+"""The maximum number of categories in the history. The least recently run is dropped first."""
 
 UNITS = (("days", 86_400), ("h", 3600), ("min", 60), ("s", 1))
 
 ANY = -1
-"""In the place of a size: gangs of all sizes."""
+"""The value of `Kind.size` that matches gangs of every size."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """Gangs that are taken for alike.
+    """A category of gangs that share a run time history.
 
-    Attributes
-    ----------
-    tenant, template : str
-        "" for all of them.
-    size : int
-        GPUs; of gangs of all templates the number of binary digits that it has, and `ANY` for all sizes.
+    An empty `tenant` or `template` matches all. `size` is the GPU count, or its bit length if there is no template, or
+    `ANY`.
     """
 
     tenant: str
@@ -50,7 +46,7 @@ class Kind:
 
 @dataclass(frozen=True, slots=True)
 class KnownRuns:
-    """The latest runs of a kind in whole seconds, oldest first."""
+    """The latest run times of one category of gangs, in whole seconds, oldest first."""
 
     kind: Kind
     seconds: tuple[int, ...]
@@ -58,45 +54,35 @@ class KnownRuns:
 
 @dataclass(slots=True, eq=False)
 class RunTimes:
-    """What is known of gangs that have ended.
-
-    Attributes
-    ----------
-    learned : int
-        Runs learned so far; it grows with each.
-    """
+    """The run time history of finished gangs, used to estimate new runs. `learned` counts the recorded runs."""
 
     learned: int = 0
     _runs: OrderedDict[Kind, deque[int]] = field(default_factory=OrderedDict)
 
     def copy(self) -> "RunTimes":
-        """Return knowledge of its own."""
         return RunTimes(self.learned, OrderedDict((kind, runs.copy()) for kind, runs in self._runs.items()))
 
     def learn(self, gang: gangs.Gang, ran_s: float) -> None:
-        """Take note of a gang that has ended."""
+        """Record a finished gang's run time in every category that the gang belongs to."""
         self.learned += 1
         for kind in (*own_kinds(gang), *other_kinds(gang)):
             self._latest(kind).append(round(ran_s))
 
     def restore(self, known: Iterable[KnownRuns]) -> None:
-        """Know what another leader knew; kinds of which anything is known by now stay as they are."""
+        """Import the history saved by an earlier leader, skipping categories that already have runs."""
         for runs in known:
             if runs.kind not in self._runs:
                 self._latest(runs.kind).extend(runs.seconds)
 
     def known(self) -> tuple[KnownRuns, ...]:
-        """Return everything that is known, the kind that has not run for longest first."""
+        """Export the whole run time history, the least recently run category first."""
         return tuple(KnownRuns(kind, tuple(seconds)) for kind, seconds in self._runs.items())
 
     def expected_s(self, gang: gangs.Gang, ran_s: float = 0.0) -> float | None:
-        """Return for how long a gang is expected to run in all, None if no run is known that could say.
+        """Estimate a gang's total run time as the median of similar runs, or return None without any data.
 
-        Parameters
-        ----------
-        ran_s : float
-            For how long it has run already. Runs that were shorter say nothing of it any more; when it has outlived all
-            others, it is expected to run as long again.
+        Runs no longer than `ran_s`, the time already run, are ignored. If none is longer, the estimate is twice
+        `ran_s`.
         """
         for runs in self._alike(gang):
             longer = [seconds for seconds in runs if seconds > ran_s]
@@ -110,21 +96,16 @@ class RunTimes:
         return 0.0
 
     def drawn_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
-        """Return a run time that a gang may well have in all: a share, above 0 and below 1, of its likes end before.
-
-        Parameters
-        ----------
-        ran_s : float
-            For how long it has run already.
-        """
+        """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
         for runs in self._alike(gang):
             return quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
         return None
 
     def tells_of(self, gang: gangs.Gang) -> bool:
-        """Return whether more than a guess can be said of a gang: by its template, its declaration, or its tenant's habits.
+        """Return whether a gang's run time estimate is reliable, from its template, its declaration or its tenant's history.
 
-        Even one run of its template comes before the two others, so a few tell only where they bear out a declaration.
+        Even one run of the template overrides the other sources, so fewer than `TELLING_OWN` runs are reliable only if
+        they agree with the declaration within a factor of two.
         """
         own = [self._runs[kind] for kind in own_kinds(gang) if kind in self._runs]
         if own:
@@ -138,18 +119,18 @@ class RunTimes:
         )
 
     def nearest(self, gang: gangs.Gang) -> list[float] | None:
-        """Return the runs of a gang's nearest likes, shortest first; None if nothing is known of any."""
+        """Return the run times of the most similar category of gangs, shortest first, or None without any data."""
         return next(map(sorted, self._alike(gang)), None)
 
     def _alike(self, gang: gangs.Gang) -> Iterator[Iterable[float]]:
-        """Yield the runs of a gang's likes, nearest first."""
+        """Yield each available sample of run times for a gang, the most specific first. Its declaration counts as one."""
         yield from (self._runs[kind] for kind in own_kinds(gang) if kind in self._runs)
         if gang.expected_s:
             yield (gang.expected_s,)
         yield from (self._runs[kind] for kind in other_kinds(gang) if kind in self._runs)
 
     def _latest(self, kind: Kind) -> deque[int]:
-        """Return the runs of a kind, which counts as run just now."""
+        """Return a category's run buffer, creating it if necessary, and mark the category as most recently used."""
         if kind not in self._runs:
             self._runs[kind] = deque(maxlen=LATEST)
             if len(self._runs) > KINDS:
@@ -159,10 +140,10 @@ class RunTimes:
 
 
 def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
-    """Return the run time that a share of gangs does not reach, by a few sorted runs that were all longer than `ran_s`.
+    """Estimate the `share` quantile of run times from a few sorted `runs`, all longer than `ran_s`.
 
-    Few runs say little of the shortest and the longest. So beyond them the times grow as in a power law, which run times of
-    jobs are close to.
+    A small sample underestimates the extremes, so the tail is extrapolated as a power law, which job run times roughly
+    follow.
 
     >>> quantile([100, 200, 400], 0, 0.5), quantile([100, 200, 400], 0, 0.95)
     (200.0, 2000.0)
@@ -177,7 +158,7 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
 
 
 def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
-    """Return the kinds of a gang's own template, nearest first."""
+    """Return the history categories for a gang's template: at the same GPU count, then at any size."""
     return _own_kinds(gang.tenant, gang.gpus, gang.template) if gang.template else ()
 
 
@@ -187,7 +168,7 @@ def _own_kinds(tenant: str, gpus: int, template: str) -> tuple[Kind, ...]:
 
 
 def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
-    """Return the kinds that a gang has in common with gangs of other templates, nearest first."""
+    """Return the history categories that ignore the template, the most specific first. A serving gang has none."""
     return () if gang.serves else _other_kinds(gang.tenant, gang.gpus.bit_length())
 
 
@@ -197,7 +178,7 @@ def _other_kinds(tenant: str, digits: int) -> tuple[Kind, ...]:
 
 
 def span(seconds: float) -> str:
-    """Write a time in one unit, so that it has two figures where it can.
+    """Format a duration in the largest unit in which it is at least 2.
 
     >>> span(100), span(5400)
     ('100 s', '90 min')

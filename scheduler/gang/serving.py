@@ -1,13 +1,13 @@
-"""One pass over the queue: who starts, who has to leave or move for it, and who is held back.
+"""One scheduling pass over the queue, which starts gangs and preempts or moves others for them.
 
-Order. Gangs are looked at by priority, then submission; those last of a priority that would borrow from other tenants,
-in the order of their tenants' shares if there are Tenant objects.
-``fifo`` stops at the first that does not fit; ``skip`` goes on to others that fit; ``easy`` goes on to those that do
-not delay the first, ``backfill`` to those that delay none ahead of them;
-``quick`` is ``skip`` in the order of starvation deadlines. A running gang that lacks pods
-comes before all that wait with its priority. A gang that its tenant's quota holds back holds no other tenants back; quota is
-reserved for it from its deadline on, in ``fifo`` from the start. A shape that was refused is not asked again before capacity
-appears that could matter, which changes no decision.
+Gangs are tried by priority, then in submission order. Within a priority, running gangs with missing pods come first,
+and gangs that must borrow quota come last, ordered by fair share if there are Tenant objects. When a gang does not fit,
+``fifo`` stops, ``skip`` continues, ``easy`` continues with gangs that do not delay the first, and ``backfill`` with
+gangs that delay none ahead of them. ``quick`` is ``skip`` ordered by starvation deadline.
+
+A quota-blocked gang does not block other tenants. Quota is reserved for it from its deadline on, and at once in
+``fifo``. A rejected shape (a group of identical gangs) is not retried until relevant capacity is freed. That saves time
+and changes no decision.
 """
 
 import heapq
@@ -35,25 +35,25 @@ from scheduler.placement import engine, placements
 from scheduler.snapshot import bulk
 
 PREEMPTORS = 8
-"""Gangs that preempt in one pass over a tree of tenants. A changed tree can entitle hundreds at once: the others follow."""
+"""With Tenant objects, the maximum number of gangs that preempt in one pass. A quota change can entitle hundreds."""
 
 
 @dataclass(slots=True, eq=False)
 class Service:
-    """A pass at one moment.
+    """One scheduling pass over the queue.
 
     Attributes
     ----------
     refused : dict of tuple to Rejection
-        Answers of the engine, by what they rest on.
+        The engine's rejections in this pass, cached by their inputs.
     moves_sought : int
-        Searches for moves so far.
+        The number of defragmentation searches so far.
     search_again_at : float
-        When moves are to be looked for again, infinite for never.
+        When another pass is needed to retry a search, or infinity.
     preemptors : int
-        Gangs that have started by preemption so far.
+        The number of gangs that have started by preemption.
     left_quota_to : set of str
-        Gangs for which others did not start that their tenants' quotas allow.
+        The gangs whose quota reservations have blocked other gangs in this pass.
     """
 
     state: machine_state.MachineState
@@ -67,10 +67,10 @@ class Service:
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
 
     def run(self) -> None:
-        """Start the gangs that may start.
+        """Update the reservations and start every gang that can start, repeating while reservations end.
 
-        To reserve nodes again forgets refusals, and quota is reserved for gangs that were not refused. Where that only leads
-        back to what was before, the gangs are looked at with the refusals that they have.
+        Reserving nodes unblocks rejected gangs, which can get quota reserved for them in turn. To avoid a cycle, the
+        reservations are not recomputed when a state repeats.
         """
         state, before = self.state, set()
         state.reserve_for_missing_pods(self.now)
@@ -84,9 +84,10 @@ class Service:
             self._serve()
 
     def _is_open_again(self) -> bool:
-        """Return whether others may have what was reserved for a gang: it has started, or can't start whatever its quota.
+        """Refresh the reservations after a round, and return whether the queue needs another round.
 
-        One that has got its quota and did not fit needs nodes now: the next pass may be hours away.
+        It does if a reservation has ended, or if a gang got its reserved quota but did not fit. That gang needs nodes
+        reserved now, because the next pass may be hours away.
         """
         state, before = self.state, self.state.reservations.of(Purpose.QUOTA)
         reserved_quotas.update(state)
@@ -100,7 +101,11 @@ class Service:
         return bool(served) or (refused and starving is None)
 
     def _reserve(self) -> None:
-        """Reserve quota and nodes: no nodes for gangs whose quota is reserved for others, and quota for those that get nodes."""
+        """Update the quota and node reservations for starving gangs.
+
+        Quota is updated before and after: a gang gets no nodes if its quota is reserved for another, and needs quota
+        once it has nodes.
+        """
         state, before = self.state, self.state.reservations.starving
         reserved_quotas.update(state)
         reserved_nodes.update(state, self.now)
@@ -108,7 +113,7 @@ class Service:
             reserved_quotas.update(state)
 
     def _serve(self) -> None:
-        """Look at the queue once, as the mode says."""
+        """Go through the queue once, with the algorithm that suits the queue mode and the preemption settings."""
         state, config = self.state, self.state.config
         evicts = config.preempt or config.defragment or bool(state.held.past_soft_limit)
         if config.mode in ("skip", "quick") and not evicts:
@@ -116,11 +121,11 @@ class Service:
         elif config.mode == "fifo" and not evicts and not state.ledger.quotas:
             self._serve_heads()
         elif self._serve_in_order(may_evict=evicts):
-            state.queue.unblock(state.snapshot.free_gpus)  # victims leave more capacity than was needed
-            self._serve_in_order(may_evict=False)  # and may fit elsewhere themselves
+            state.queue.unblock(state.snapshot.free_gpus)  # Victims may free more than was needed.
+            self._serve_in_order(may_evict=False)  # The victims may also fit elsewhere.
 
     def _serve_shapes(self) -> None:
-        """Serve ``skip``: in the order of gangs, but one refusal speaks for all gangs of a shape."""
+        """Start every gang that fits, in queue order and without preemption. One rejection skips all identical gangs."""
         snapshot = self.state.snapshot
         heads = self.state.queue.heads(snapshot.free_gpus)
         while heads:
@@ -132,7 +137,7 @@ class Service:
             if entry is None or shape.closed(snapshot.free_gpus):
                 continue
             standing = self.state.standing(entry.gang, entry.key)
-            # With many tenants, capacity is gone before it is the turn of most borrowers: their quotas are not read.
+            # With many tenants, capacity runs out before most borrowers get their turn, so defer their quota check.
             if not (standing > key and self.state.ledger.tree.fair) and self._held_back(entry):
                 continue
             if standing > key:
@@ -144,7 +149,7 @@ class Service:
                 heapq.heappush(heads, (following.key, following.turn, shape))
 
     def _serve_borrowers(self, heads: list[queues.Head]) -> None:
-        """Take the shapes of the first priority off a heap, all of which borrow, and serve them by their tenants' shares."""
+        """Pop the shapes of the highest priority in `heads`, which all must borrow, and try their gangs in fair-share order."""
         state, priority = self.state, heads[0][0][0]
         by_tenant: dict[str, list[queues.Head]] = {}
         while heads and heads[0][0][0] == priority:
@@ -168,13 +173,13 @@ class Service:
                 self._try(entry)
 
     def _serve_heads(self) -> None:
-        """Serve ``fifo`` without quotas: the head starts or all wait."""
+        """Start gangs from the head of the queue until one does not fit. This is ``fifo`` without quotas or preemption."""
         queue, snapshot = self.state.queue, self.state.snapshot
         while (entry := queue.head()) is not None and not entry.shape.closed(snapshot.free_gpus):
             self._try(entry)
 
     def _serve_in_order(self, may_evict: bool) -> bool:
-        """Look at the waiting gangs one by one, as the mode allows; return whether any gang was evicted."""
+        """Try to start the waiting gangs one by one, preempting or moving others if `may_evict`; return whether it did so."""
         evicted, mode = False, self.state.config.mode
         asked: set[tuple[int, int, str]] = set()
         in_turn = self.state.in_turn(self.state.queue.in_order())
@@ -199,9 +204,9 @@ class Service:
         return evicted
 
     def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
-        """Start gangs behind the head for which it does not start later, nor a gang between them that has a reservation.
+        """Backfill: start later gangs that delay neither the blocked `head` nor, in mode ``backfill``, a gang in between.
 
-        Reservations are made when the first gang that fits asks for them: mostly none does.
+        Start times are only computed once some gang fits, because usually none does.
         """
         state = self.state
         ahead: backfill.Shadow | None = None
@@ -217,7 +222,7 @@ class Service:
             between.add(entry.gang, started)
 
     def _overtake(self, entry: queues.Waiting, candidate: backfill.Candidate, ahead: backfill.Shadow) -> bool:
-        """Start a gang behind the head unless the head would start later; return whether it started."""
+        """Backfill one gang unless that would delay the head of the queue; return whether it started."""
         state, now = self.state, self.now
         stays = (now + entry.gang.expected_s if entry.gang.expected_s else math.inf) > ahead.time
         if stays and candidate.harmless is None:
@@ -230,7 +235,7 @@ class Service:
         return True
 
     def _held_back(self, entry: queues.Waiting) -> bool:
-        """Return whether the tenant's quota holds the gang back, or is reserved for another one; say once that it does."""
+        """Return whether a gang is blocked by its tenant's quota or by a quota reservation. A quota block is reported once."""
         ledger = self.state.ledger
         if ledger.allows(entry.gang):
             return self._leaves_quota(entry)
@@ -240,13 +245,13 @@ class Service:
         return True
 
     def _may_regain_quota(self, entry: queues.Waiting) -> bool:
-        """Return whether lower-priority gangs of its tenant may leave for a gang that the quota holds back."""
+        """Return whether a quota-blocked gang may try to free quota by preemption."""
         evicts = self.state.config.preempt or bool(self.state.held.past_soft_limit)
         able = evicts and not (entry.gone or self.state.ledger.allows(entry.gang))
         return able and not self._leaves_quota(entry)
 
     def _leaves_quota(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang has to leave quota to one that is past its starvation deadline."""
+        """Return whether a gang must wait because the quota that it needs is reserved for a starving gang."""
         state = self.state
         if self._decisions != state.decisions:
             self._decisions = state.decisions
@@ -258,14 +263,17 @@ class Service:
         return reserved is not None
 
     def _try(self, entry: queues.Waiting, gone: Collection[str] = ()) -> bool:
-        """Start a gang if it fits, now that others have left for it; otherwise block its shape, or drop it when it never will."""
+        """Start a gang if it fits, and return whether it did. `gone` names the gangs just evicted for it."""
         placement = self._fit(entry, gone)
         if placement is not None:
             self.state.start(entry, placement, self.now)
         return placement is not None
 
     def _fit(self, entry: queues.Waiting, gone: Collection[str] = ()) -> placements.Placement | None:
-        """Ask the engine, unless its refusal is certain; take note of a refusal."""
+        """Return a placement for a waiting gang, or None.
+
+        A new rejection is reported and blocks identical gangs. A permanent one removes the gang from the queue.
+        """
         state = self.state
         state.preemptor = ""
         if entry.shape.closed(state.snapshot.free_gpus):
@@ -288,7 +296,7 @@ class Service:
         return None
 
     def _ask(self, entry: queues.Waiting, gone: Collection[str]) -> placements.Placement | reasons.Rejection:
-        """Ask the engine; a refusal speaks for gangs too that ask for the same and are expected to run for another time."""
+        """Compute a waiting gang's placement, sharing rejections between gangs that differ only in expected run time."""
         state, shape = self.state, entry.shape
         if not shape.lasts_s or gone:
             return state.place(entry, gone)
@@ -302,7 +310,7 @@ class Service:
         return replace(self.refused[alike], gang=entry.gang.name)
 
     def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
-        """Return why a gang had better wait for another place, None where it had better start."""
+        """Return a rejection, and schedule a retry, if the gang should wait for more bandwidth than `placement` has."""
         better = better_placements.wait_for(self.state, entry, placement)
         if better is None:
             return None
@@ -312,7 +320,7 @@ class Service:
     def _candidate(
         self, entry: queues.Waiting, known: dict[tuple[int, int], backfill.Candidate]
     ) -> backfill.Candidate | None:
-        """Return what the engine finds for a gang, kept for the others of its shape until something starts."""
+        """Return a backfill placement for a gang, or None. It is cached for identical gangs until the snapshot changes."""
         alike = id(entry.shape), entry.gang.in_pods if self.state.foreign.waiting else 0
         candidate = known.get(alike)
         if candidate is None or candidate.version != self.state.snapshot.version:
@@ -327,7 +335,7 @@ class Service:
         return backfill.shadow(self.state.snapshot, head, ends, self.state.scoring, self.state.tiers)
 
     def _preempt_or_move(self, entry: queues.Waiting) -> bool:
-        """Preempt, reclaim or move for a gang; return whether it started."""
+        """Try to start a gang by preempting, reclaiming from or moving other gangs; return whether it started."""
         state = self.state
         state.preemptor = ""
         refusal = entry.shape.refusal
@@ -350,7 +358,7 @@ class Service:
         return moved or (state.config.preempt and search.preempt_with_pods())
 
     def _is_hopeless(self, entry: queues.Waiting) -> bool:
-        """Return whether it is certain without a search that nothing is preempted or moved for a gang."""
+        """Return True if a cheap check proves that no preemption or move is possible for a waiting gang."""
         state, gang = self.state, entry.gang
         moves = (
             state.config.defragment and self.now >= entry.search_after and self.moves_sought < capacity_search.SEARCHES
@@ -361,16 +369,16 @@ class Service:
         if self._prospects is None or self._prospects[0] != version:
             self._prospects = version, prospects.of(state.ledger, state.held, self.now)
         found = self._prospects[1]
-        if state.foreign.ending:  # it may take their places before gangs of a lower priority do
+        if state.foreign.ending:  # The gang may claim terminating pods' capacity ahead of lower priorities.
             last = state.queue.last()
             if min(found.lowest_elastic, last.gang.priority if last else math.inf) < gang.priority:
                 return False
         return not found.may_have_victims(gang)
 
     def _move(self, entry: queues.Waiting) -> bool:
-        """Put gangs elsewhere so that another one fits; return whether it started.
+        """Try to start a gang by moving running gangs to other nodes; return whether it started.
 
-        If foreign pods wait for what a gang holds, nothing is moved: they would take what the moved gangs leave.
+        Nothing is moved while foreign pods overcommit a node, because they would take the freed capacity.
         """
         state, now = self.state, self.now
         if state.foreign.short or now < entry.search_after or self.moves_sought >= capacity_search.SEARCHES:
@@ -379,7 +387,7 @@ class Service:
         asked = state.asked(entry.gang, entry.key)
         plan = capacity_search.find_moves(state.search_for(asked), asked, state.holders(now))
         fleet = state.snapshot.topology
-        if plan is not None and state.tainted_nodes():  # a tainted GPU fails when its gang moves away
+        if plan is not None and state.tainted_nodes():  # A tainted GPU becomes unusable once its gang moves away.
             free = state.open_to(asked, [grant for move in plan.moves for grant in move.running.grants])
             taken = [*plan.placement.grants, *(grant for move in plan.moves for grant in move.placement.grants)]
             plan = plan if capacity_search.is_free(free, taken) else None
@@ -401,14 +409,14 @@ class Service:
 def with_ending_pods(
     state: machine_state.MachineState, entry: queues.Waiting, refusal: reasons.Rejection
 ) -> reasons.Rejection:
-    """Return a refusal with `causes.PODS_TERMINATING` if its gang starts soon."""
+    """Add `causes.PODS_TERMINATING` to a rejection if the gang will fit once the terminating pods are gone."""
     return refusal.followed_by(causes.PODS_TERMINATING) if starts_soon(state, entry) else refusal
 
 
 def starts_soon(state: machine_state.MachineState, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
-    """Return whether a gang has a place, with its followers and by all of its rules, when the pods are gone that end now.
+    """Return whether a waiting gang, including its followers, will fit once the terminating pods are gone.
 
-    The holders in `but` count as if they stayed.
+    The holders in `but` are assumed to stay. Returns False if nothing is terminating.
     """
     if not state.foreign.ending:
         return False

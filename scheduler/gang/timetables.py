@@ -15,12 +15,12 @@ from scheduler.model import gangs
 from scheduler.snapshot import snapshots
 
 OVERDUE_S = 1.0
-"""A gang that has outlived its declaration is expected to end so soon."""
+"""The remaining run time that is assumed for a gang which has exceeded its declared run time."""
 
 
 @dataclass(slots=True, eq=False)
 class Timetable:
-    """The GPU milli that are free from each time until the next; the first time is now."""
+    """Free milli-GPUs as a step function of time: `free[i]` applies from `times[i]` on, and the first time is now."""
 
     times: list[float]
     free: list[int]
@@ -36,12 +36,12 @@ class Timetable:
             start = short + 1
 
     def shortage(self, gang: gangs.Gang, start: int = 0) -> int | None:
-        """Return the first step that has too few GPUs for a gang which starts at a step; None if there is none."""
+        """Return the first time step with too few GPUs for a gang that starts at step `start`, or None if it fits."""
         needed, stop = gpu_milli(gang), bisect.bisect_left(self.times, self._end(gang, start))
         return next((step for step in range(start, stop) if self.free[step] < needed), None)
 
     def take(self, gang: gangs.Gang, start: int = 0) -> None:
-        """Subtract the GPUs of a gang which starts at a step."""
+        """Subtract a gang's GPUs from step `start` on, for its declared run time."""
         needed, end = gpu_milli(gang), self._end(gang, start)
         stop = bisect.bisect_left(self.times, end)
         if end < math.inf and (stop == len(self.times) or self.times[stop] > end):
@@ -54,19 +54,19 @@ class Timetable:
 
 
 class Easy:
-    """The gangs behind the head of the queue in mode ``easy``: none has a reservation."""
+    """The backfill policy of mode ``easy``, in which only the head of the queue has a reservation."""
 
     def allows(self, gang: gangs.Gang, ahead: backfill.Shadow) -> bool:
-        """Return whether a gang may start before those that were added."""
+        """Return whether a gang may overtake the waiting gangs between it and the head. Here it always may."""
         return True
 
     def add(self, gang: gangs.Gang, started: bool) -> None:
-        """Take note of the next gang in the queue."""
+        """Record that a gang was considered for backfill. This policy ignores it."""
 
 
 @dataclass(slots=True, eq=False)
 class Conservative(Easy):
-    """The same in mode ``backfill``: each that waits has a reservation."""
+    """The backfill policy of mode ``backfill``, in which every waiting gang has GPUs reserved in a timetable."""
 
     snapshot: snapshots.Snapshot
     held: Iterable[holdings.Holding]
@@ -75,7 +75,7 @@ class Conservative(Easy):
     _unreserved: list[gangs.Gang] = field(default_factory=list)
 
     def allows(self, gang: gangs.Gang, ahead: backfill.Shadow) -> bool:
-        """Return whether a gang may start before those that were added."""
+        """Return whether a gang can start now without delaying any waiting gang ahead of it, by GPU count."""
         if self._timetable is None:
             self._timetable = of_running(self.snapshot, self.held, self.now)
             self._timetable.reserve(ahead.head, ahead.time)
@@ -84,7 +84,7 @@ class Conservative(Easy):
         return self._timetable.shortage(gang) is None
 
     def add(self, gang: gangs.Gang, started: bool) -> None:
-        """Take note of the next gang in the queue."""
+        """Subtract a started gang's GPUs from the timetable, or list a skipped gang to get a reservation."""
         if started and self._timetable is not None:
             self._timetable.take(gang)
         else:
@@ -92,7 +92,7 @@ class Conservative(Easy):
 
 
 def of_running(snapshot: snapshots.Snapshot, held: Iterable[holdings.Holding], now: float) -> Timetable:
-    """Return the timetable without reservations; gangs that declared no run time never end in it."""
+    """Build the timetable of free GPUs from the running gangs' declared run times. Gangs without one never finish."""
     made = Timetable([now], [int(snapshot.gpu_free[snapshot.up].sum())])
     ending = (holding for holding in held if holding.expected_end < math.inf)
     for holding in sorted(ending, key=lambda holding: holding.expected_end):
@@ -105,5 +105,5 @@ def of_running(snapshot: snapshots.Snapshot, held: Iterable[holdings.Holding], n
 
 
 def gpu_milli(gang: gangs.Gang) -> int:
-    """Return the whole GPUs and shares of a gang; a timetable does not count MIG partitions."""
+    """Return the milli-GPUs that a gang requests, not counting MIG partitions."""
     return sum(role.count * role.request.total_gpu_milli for role in gang.roles if not role.request.mig)

@@ -16,7 +16,7 @@ from scheduler.placement.packing import separate_shares
 from scheduler.snapshot import snapshots
 
 CONTESTED_SEARCHES = 8
-"""Searches for victims in one pass for one gang; each excludes the nodes on which the one before has failed."""
+"""The maximum number of victim searches for one gang. Each retry excludes the nodes on which the last one failed."""
 
 Candidates = Sequence[victim_search.Running]
 Plan = preemption.Preemption
@@ -24,20 +24,20 @@ Plan = preemption.Preemption
 
 @dataclass(slots=True, eq=False)
 class Preemptor:
-    """One attempt to preempt for a waiting gang.
+    """One attempt to start a waiting gang by preemption.
 
     Attributes
     ----------
     try_start : callable
-        Places the gang as usual after some gangs were evicted; returns whether it started.
+        Places the gang normally after the evictions, and returns whether it started.
     members : dict of holder to str
-        Pods without devices that the search assumes to be gone, with the gangs that have to be evicted for that.
+        Pods without devices that the search assumes to be gone, each with the gang that must be evicted for that.
     for_members : bool
-        Whether those gangs may be evicted for these pods alone.
+        Whether those gangs may be evicted just to remove these pods.
     followed : bool
-        Whether `gang`, the gang as the engine is asked for it, includes followers. They take no devices yet.
+        Whether `gang`, the input to the engine, includes future follower pods, which get no devices yet.
     only_ending : bool
-        Whether the gangs suffice whose pods are all terminating; known after `preempt`.
+        Whether gangs that are already terminating free enough capacity. Set by `preempt`.
     """
 
     state: machine_state.MachineState
@@ -58,12 +58,9 @@ class Preemptor:
         self.holders = self.state.holders(self.now, self.entry.gang)
 
     def preempt(self, assuming: bool = False) -> bool | None:
-        """Preempt or reclaim; return whether the gang started, or None if no victims help.
+        """Choose and evict victims, then start the gang; return whether it started, or None if no victims would help.
 
-        Parameters
-        ----------
-        assuming : bool
-            Whether `MachineState.assume_preemption` is in force.
+        `assuming` is whether `MachineState.assume_preemption` is in force.
         """
         state, gang, held_back = self.state, self.gang, self.holders.held_back
         if self._fits_soon():
@@ -71,7 +68,7 @@ class Preemptor:
         ending = [grant for holding in state.held if holding.ending for grant in holding.placement.grants]
         self.only_ending = bool(ending) and held_back is None and self._fits(state.open_soon(gang, ending))
         sets = capacity_search.victim_sets(gang, self.holders, widely=True, shrink=state.config.shrink)
-        if not state.config.preempt:  # a soft time limit is a consent to preemption
+        if not state.config.preempt:  # Gangs past a soft time limit can be preempted regardless.
             sets = itertools.islice(sets, 1 if self.holders.past_soft_limit(gang) else 0)
         for reason, able in sets:
             weaker = [each for each in able if state.held[each.gang.name].ending] if self.only_ending else able
@@ -90,9 +87,10 @@ class Preemptor:
         return None
 
     def preempt_with_pods(self) -> bool:
-        """Try again, counting on pods without devices too; return whether the gang started.
+        """Retry preemption, also counting the CPU and memory of pods without devices; return whether the gang started.
 
-        First on those that kube-scheduler preempts. Then on those of the gangs whose GPUs are needed anyway, then of any victim.
+        It first counts pods that kube-scheduler would preempt, then pods of gangs whose GPUs are needed anyway, and
+        finally those of any candidate.
         """
         state = self.state
         if state.assume_preemption(self.gang, everywhere=True) and self._again():
@@ -118,7 +116,7 @@ class Preemptor:
         return bool(other.preempt(assuming=True))
 
     def _spare_top_victims(self, weaker: Candidates, plan: Plan) -> bool:
-        """Start the gang without a plan's highest-priority victims, if lower-priority pods have the CPU that it lacks."""
+        """Try to start the gang by preempting lower-priority CPU pods instead of the plan's highest-priority victims."""
         state, top = self.state, max((each.gang.as_victim for each in plan.victims), default=-math.inf)
         if state.foreign.least >= top:
             return False
@@ -136,17 +134,17 @@ class Preemptor:
         return engine.fits(free, self.gang, self.state.scoring, self.state.tiers)
 
     def _fits_soon(self) -> bool:
-        """Return whether the gang fits once the terminating pods are gone. One that lacks only quota does not wait for them."""
+        """Return whether the gang will fit once the terminating pods are gone. False if it fits now and only lacks quota."""
         state = self.state
         if not state.foreign.ending or (self.holders.held_back and self._fits(state.open_to(self.gang))):
             return False
         return self._fits(state.open_soon(self.gang))
 
     def _take_terminating(self) -> bool:
-        """Give the gang the places of terminating pods if lower-priority gangs wait; return whether it got them.
+        """Start the gang on the capacity of terminating pods if lower-priority gangs compete; return whether it started.
 
-        Those would take each part that gets free before the rest, and be evicted for it then. So would running elastic
-        gangs, whose pending pods the machine does not know.
+        Otherwise those gangs would take each piece as it becomes free, only to be preempted. Running elastic gangs
+        count as competitors, because the machine does not see their pending pods.
         """
         state = self.state
         waiting = (other.gang for other in state.queue.waiting.values())
@@ -169,10 +167,10 @@ class Preemptor:
     # The choice of victims.
 
     def _choose(self, weaker: Candidates) -> Plan | None:
-        """Return which of some gangs to evict, None where that would not help.
+        """Choose victims among `weaker` and the gang's placement, or return None if no fair preemption lets it fit.
 
-        The search counts all that victims hold as free. Nodes where some of it is tainted, or owed to foreign pods, are
-        excluded when a plan fails because of them.
+        The search treats everything that victims hold as free. If a plan fails because some of that is tainted or goes
+        to foreign pods, the search is repeated without those nodes.
         """
         state, gang, holders, excluded = self.state, self.gang, self.holders, set[str]()
         for _ in range(CONTESTED_SEARCHES):
@@ -204,14 +202,14 @@ class Preemptor:
         return None
 
     def _search_soon(self, gang: gangs.Gang) -> searches.Search:
-        """Return where victims are looked for: if a gang does not fit, they give up only what terminating pods do not."""
+        """Return the context for a victim search. Unless the gang already fits, terminating pods count as gone."""
         state, search = self.state, self.state.search_for(gang)
         if not state.foreign.ending or engine.fits(search.snapshot, gang, state.scoring, state.tiers):
             return search
         return search.on(state.open_soon(gang))
 
     def _or_opening_nodes(self, weaker: Candidates, plan: Plan | reasons.Rejection) -> Plan | reasons.Rejection:
-        """Return the better of a plan and one for nodes that exclude the gang only because of the gangs on them."""
+        """Return the cheaper of `plan` and a preemption of the gangs that block nodes by anti-affinity or spread."""
         state = self.state
 
         def loss(each: Plan) -> tuple[float, int]:
@@ -222,24 +220,24 @@ class Preemptor:
         return plan if other is None or (isinstance(plan, Plan) and loss(plan) <= loss(other)) else other
 
     def _is_contested(self, plan: Plan) -> bool:
-        """Return whether a plan may count on devices that go to foreign pods, or fail, once its victims are evicted."""
+        """Return whether a plan may rely on capacity that goes to foreign pods, or is tainted, once its victims are evicted."""
         state = self.state
         if state.foreign.short and (self.followed or not state.foreign.ending):
             return True
         return bool(state.foreign.short or state.tainted_nodes()) and not self._is_free_soon(self.entry.gang, plan)
 
     def _is_free_soon(self, gang: gangs.Gang, plan: Plan) -> bool:
-        """Return whether the places of a plan are free once its victims and the terminating pods are gone."""
+        """Return whether a plan's grants will be free once its victims and the terminating pods are gone."""
         return capacity_search.is_free(self.state.open_soon(gang, _grants(plan)), plan.placement.grants)
 
     def _fits_after(self, plan: Plan) -> bool:
-        """Return whether the gang fits anywhere in what is really free once the victims are evicted."""
+        """Return whether the gang fits anywhere after the plan's evictions, allowing for foreign pods and tainted GPUs."""
         state = self.state
         gang = state.asked_whole(self.entry, {victim.gang.name for victim in plan.victims})
         return engine.fits(state.open_to(self.entry.gang, _grants(plan)), gang, state.scoring, state.tiers)
 
     def _evict(self, plan: Plan, reason: effects.Eviction, weaker: Candidates) -> set[str]:
-        """Evict or shrink the victims; return those that were evicted whole."""
+        """Evict or shrink the plan's victims, and return the names of those evicted entirely."""
         state = self.state
         left = {each.gang.name: self.holders.pods_left(each) for each in plan.victims}
         rivals = capacity_search.in_the_way(state.snapshot.topology, self.gang, weaker)
@@ -254,7 +252,7 @@ class Preemptor:
     # Pods without devices that are evicted with their gangs.
 
     def _with_members(self, gang: gangs.Gang, weaker: Candidates) -> Plan | reasons.Rejection:
-        """Choose victims that give back what their pods without devices have too; from now on those pods count as gone."""
+        """Choose victims, counting the CPU and memory of their pods without devices, and add those pods to `assumed_gone`."""
         state, theirs = self.state, defaultdict(list)
         state.assumed_gone -= self.members.keys()
         for holder, name in self.members.items():
@@ -270,14 +268,17 @@ class Preemptor:
         return replace(plan, victims=tuple(whole[name] for name in names))
 
     def _with_whole_owners(self, plan: Plan, less: Plan) -> Plan:
-        """Return a lessened plan that still evicts those victims whole whose pods without devices are on its nodes."""
+        """Return the shrink-based plan `less`, but fully evict the victims of `plan` with a device-less pod on its nodes."""
         owners = {name for holder, name in self.members.items() if self._is_on(holder, less)}
         victims = {each.gang.name: each for each in less.victims}
         victims |= {each.gang.name: each for each in plan.victims if each.gang.name in owners}
         return replace(less, victims=tuple(victims.values()))
 
     def _needs_staying_members(self, gang: gangs.Gang, plan: Plan) -> bool:
-        """Return whether a plan counts on the capacity of pods whose gangs stay. From now on these pods stay too."""
+        """Return whether a plan needs the capacity of device-less pods whose gangs it does not evict.
+
+        Those pods are removed from `assumed_gone` for the next search.
+        """
         state, whole = self.state, self._whole(plan.victims)
         staying = {holder for holder, name in self.members.items() if name not in whole} & state.assumed_gone
         state.assumed_gone -= staying

@@ -1,7 +1,7 @@
-"""Nodes that are closed to a gang only because of others, and open once these leave: who has to leave for it then.
+"""Preempts gangs whose pods exclude a waiting gang from nodes by anti-affinity or topology spread.
 
-kube-scheduler asks its filters about a node from which it has taken the lower-priority pods in thought. So victims of a
-preemption take along what their pods forbid: anti-affinity, in either direction, and the counts of topology spread.
+kube-scheduler runs its filters on a node as if the lower-priority pods were gone. In the same way, victims here stop
+counting for anti-affinity, in either direction, and for topology spread.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -14,13 +14,13 @@ from scheduler.placement import placements, searches
 from scheduler.placement.evictions import preemption, victim_search
 
 Asked = Callable[[Collection[str]], gangs.Gang]
-"""Returns a gang as the engine is asked for it when some others, by name, are gone."""
+"""A callback that returns the waiting gang with the node constraints it would have if the named gangs were gone."""
 
 Victims = Sequence[victim_search.Running]
 
 
 def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
-    """Return a gang for which the nodes are open that only pods of some other gangs, by name, keep it off."""
+    """Return `gang` without the node exclusions that are caused only by the gangs named in `gone`."""
 
     def open_in(nodes: node_admission.Admission) -> node_admission.Admission:
         selector = tuple(_without(requirement, gone) for requirement in nodes.selector)
@@ -33,7 +33,7 @@ def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
 
 
 def _without(requirement: node_admission.Requirement, gone: Collection[str]) -> node_admission.Requirement | None:
-    """Return what is left of a requirement when some gangs are gone, None for nothing."""
+    """Drop the values that a node requirement excludes only because of the gangs in `gone`; None if no value remains."""
     if not requirement.kept_by:
         return requirement
     left = [
@@ -49,14 +49,10 @@ def _without(requirement: node_admission.Requirement, gone: Collection[str]) -> 
 
 @dataclass(slots=True, eq=False)
 class LeavingGangs:
-    """The search for those who have to leave so that a gang has both capacity and open nodes.
+    """A search for victims whose eviction both frees capacity and lifts anti-affinity or spread exclusions.
 
-    Attributes
-    ----------
-    priority : Mapping of str to float
-        How important each of the gangs is that may have to leave.
-    quota : int
-        As in `preemption.with_quota`.
+    `priority` maps each candidate's name to its priority. `quota` is the quota that the victims must free, as in
+    `preemption.with_quota`.
     """
 
     search: searches.Search
@@ -66,9 +62,9 @@ class LeavingGangs:
     quota: int = 0
 
     def find(self, weaker: Victims) -> preemption.Preemption | None:
-        """Return whom of some gangs to evict; None where no node is open only without them, or that is not enough.
+        """Choose a minimal set of victims among `weaker`, of the lowest priorities that let the gang fit.
 
-        The most important victim is as unimportant as can be. None of the victims can be spared where the gang goes.
+        Returns None if the candidates exclude the gang from no node, or if evicting all of them is not enough.
         """
         able = [victim for victim in weaker if victim.gang.preemptible]
         names = {victim.gang.name for victim in able}
@@ -86,7 +82,7 @@ class LeavingGangs:
         return self._spared(able[:high], answer)
 
     def _place(self, gone: Victims, there: placements.Placement | None = None) -> placements.Placement | None:
-        """Place the gang as if some others were gone, or on the very nodes of a placement."""
+        """Place the gang as if the victims in `gone` were evicted. With `there`, use exactly the nodes of that placement."""
         if victim_search.quota(gone) < self.quota:
             return None
         names = {victim.gang.name for victim in gone}
@@ -98,7 +94,7 @@ class LeavingGangs:
         return None if isinstance(answer, reasons.Rejection) else answer
 
     def _spared(self, chosen: Victims, answer: placements.Placement) -> preemption.Preemption:
-        """Return victims for a placement without those that need not leave for it, the dearest spared first."""
+        """Return a preemption without the victims that the placement does not need, sparing the most costly first."""
         leaving, parts = list(chosen), [list(reversed(chosen))]
         while parts:
             part = parts.pop()

@@ -12,13 +12,13 @@ from scheduler.placement import placements
 from scheduler.snapshot import admissions, topologies, trees
 
 LevelCounter = topology_spread.SpreadCounter[int]
-"""Its domains are vertices of the topology tree, in ascending order."""
+"""A spread counter whose domains are vertex indexes of the topology tree, in ascending order."""
 
 
 def counter(
     gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> LevelCounter:
-    """Count the pods of other gangs, and of no gang, in each domain that is eligible for a constraint of a gang."""
+    """Count the existing pods that match `rule` in each eligible domain, except for the gang's own pods."""
     above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
     first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
     [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
@@ -27,35 +27,35 @@ def counter(
         pods[trees.vertices(fleet.tree).get(name, -1)] += count
     for holding in held:
         if holding.gang.name != gang.name and (its := _shared(holding.gang, rule)):
-            # Topology spread does not see the pods on other nodes of a domain; anti-affinity does.
+            # Topology spread ignores pods on ineligible nodes of a domain, but anti-affinity counts them.
             nodes = matching_nodes(its, holding.gang, holding.placement)
             pods.update(int(above[node]) for node in nodes if eligible[node] or not rule.skew)
     return empty(fleet.tree, rule, eligible).plus(pods)
 
 
 def empty(tree: trees.CompiledTree, rule: gangs.Balance, eligible: admissions.Mask) -> LevelCounter:
-    """Return the counter of a constraint without pods. A domain is eligible if one of its nodes is."""
+    """Return a spread counter with zero pods in each domain that has an eligible node."""
     vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible])
     pods = dict.fromkeys(vertices[vertices >= 0].tolist(), 0)
     return topology_spread.SpreadCounter(pods, rule.skew, rule.wanted, rule.most)
 
 
 def hard_rules(gang: gangs.Gang) -> list[gangs.Balance]:
-    """Return the constraints of a gang that may keep a pod out of a domain."""
+    """Return the gang's required topology spread and anti-affinity constraints."""
     return [rule for rule in gang.balances if (rule.skew or rule.most) and not rule.soft]
 
 
 def counters(
     gang: gangs.Gang, held: Sequence[holdings.Holding], fleet: topologies.Topology
 ) -> Iterator[tuple[gangs.Balance, int, LevelCounter]]:
-    """Yield each hard constraint over a level that the cluster has, with the index of the level and its counter."""
+    """Yield each hard constraint with its level index and its pod counts by domain, skipping levels the cluster lacks."""
     for rule in hard_rules(gang):
         if (level := fleet.tree.level_index(rule.level)) is not None:
             yield rule, level, counter(gang, rule, held, fleet)
 
 
 def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
-    """Return the node of each pod of a gang that one of its constraints matches."""
+    """Return the node index of each pod in the placement whose role `rule` applies to."""
     if not rule.for_roles:
         return [grant.node for grant in answer.grants]
     placed = zip(gang.ranks(), answer.grants, strict=False)
@@ -65,7 +65,7 @@ def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Pla
 def eligible_nodes(
     fleet: topologies.Topology, rule: gangs.Balance, wanted: node_admission.Admission
 ) -> admissions.Mask:
-    """Return the nodes that a constraint compares: those that its pods select, subject to its ``nodeTaintsPolicy``."""
+    """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
     nodes = admissions.admitted(fleet, wanted)
     return nodes.selected if rule.tainted else nodes.both
 

@@ -10,7 +10,7 @@ from scheduler.snapshot import topologies, trees
 
 
 def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.CompiledTree) -> Iterator[str]:
-    """Yield the domains that hold pods of a gang from which this one has to stay apart."""
+    """Yield the names of the domains occupied by other gangs of the same anti-affinity group (`Gang.apart`)."""
     if gang.apart is None:
         return
     for holding in held:
@@ -27,15 +27,15 @@ def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.Co
 def overfull(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool = False
 ) -> Iterator[str]:
-    """Yield the domains that a gang's hard constraints, or its soft ones, allow no further pod.
+    """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `soft`.
 
-    A domain is excluded if it could not take even the gang's last pod, after the others have filled the emptiest domains.
+    A domain is full if it could not take even the gang's last pod, after the others have filled the emptiest domains.
     """
     return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
 
 
 def exclude_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
-    """Return a gang whose roles exclude the domains that are full by constraints which only some roles have."""
+    """Apply the spread constraints that cover only some roles: return `gang` with those roles excluded from full domains."""
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
         if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):
             full = set(overfull(gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), held, fleet))
@@ -47,7 +47,7 @@ def exclude_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: t
 def excess(
     gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
 ) -> Iterator[tuple[int, int]]:
-    """Yield for each constraint its full domains, and how far one more pod would take each above the limit."""
+    """Yield each domain that is full under a spread constraint, and by how much one more pod would exceed the limit."""
     for rule in gang.balances:
         if rule.soft is soft and not rule.for_roles and fleet.tree.level_index(rule.level) is not None:
             counter = domain_counts.counter(gang, rule, held, fleet)

@@ -1,8 +1,8 @@
-"""Nodes and GPUs for missing pods with which their whole gang is faster.
+"""Looks for nodes and GPUs for a running gang's missing pods that give the whole gang more bandwidth.
 
-The search for missing pods packs them, and does not count the pods that run. So it would make 4 + 2 pods of 3 + 3, or take
-GPUs with slow links to those of the others. The places of the lost pods are no guide: an elastic gang has given them back,
-and a new leader never knew them.
+The normal search packs the missing pods and ignores the running ones. It can turn a 3 + 3 split into 4 + 2, or choose
+GPUs with slow links to the rest. The previous placement cannot be reused: an elastic gang has freed it, and a new
+leader never saw it.
 """
 
 import heapq
@@ -22,19 +22,23 @@ Nodes = Mapping[int, int]
 """The node of each missing pod, by its rank."""
 
 DEALS = 4
-"""Ways to deal the pods out that are compared with the answer; each reads the whole gang."""
+"""How many alternative distributions of the missing pods are evaluated. Each takes a pass over the whole gang."""
 
 MISSING = 32
-"""More missing pods than these are whole nodes, which the search fills well. Binding 500 to nodes would take a second."""
+"""The maximum number of missing pods for which faster placements are tried.
+
+More pods fill whole nodes, which the normal search does well. Pinning 500 pods would take a second.
+"""
 
 
 def trials(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield a snapshot and a gang that leave the search no choice but one that may beat its answer, the fastest first.
+    """Yield alternatives with more predicted bandwidth than `answer`, fastest first.
 
-    No role gets a node that it does not have in the answer. The pods of a gang with balances keep their nodes. There are
-    no trials where followers or another program decide on the places.
+    Each is a restricted snapshot and a gang pinned to nodes, which together force one placement. A role only uses nodes
+    that it has in `answer`, and pods with spread constraints do not change nodes. Nothing is yielded if a role has
+    followers or is already pinned.
     """
     decided = any(role.places or role.followers for role in gang.roles)
     if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
@@ -56,9 +60,9 @@ def trials(
 def _even(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, skip: int
 ) -> Nodes:
-    """Deal the missing pods out, each to the node on which the gang has the fewest GPUs; empty if one does not fit so.
+    """Assign each missing pod to the node where the gang has the fewest GPUs; return {} if a pod does not fit.
 
-    The first one passes `skip` nodes over: on some, four GPUs are faster than two or six.
+    The first pod skips the best `skip` nodes, because on some machines four GPUs are faster than two or six.
     """
     available, rows = search.snapshot, defaultdict[str, set[int]](set)
     for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=True):
@@ -90,7 +94,7 @@ def _even(
 def _masks(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, nodes: Nodes
 ) -> dict[int, int]:
-    """Return the GPUs of the whole gang on each node, with the best ones for the missing pods."""
+    """Return the gang's GPU bitmask on each node, after choosing the best-connected free GPUs for the missing pods."""
     masks: Counter[int] = Counter()
     more: Counter[int] = Counter()
     for grant in kept.values():
@@ -109,7 +113,10 @@ def _masks(
 
 
 def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: bool) -> int:
-    """Return some GPUs of a node and so many free ones; on a node too large for tables, the first ones."""
+    """Return the GPU bitmask `own` extended by the `count` GPUs of `free` that give the most bandwidth.
+
+    On a node too large for lookup tables, the first free GPUs are taken.
+    """
 
     def speed(mask: int) -> tuple[int, int]:
         ring = shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
@@ -121,7 +128,7 @@ def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: boo
 
 
 def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
-    """Return a snapshot in which some nodes have no other free GPUs than these."""
+    """Return a copy of the snapshot in which each node in `masks` offers only the GPUs of its mask."""
     free = free.copy()
     for node, mask in masks.items():
         others = int(free.free_mask[node]) & ~mask
@@ -131,7 +138,7 @@ def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snaps
 
 
 def _bound(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
-    """Return a gang whose pods are bound to their nodes."""
+    """Return `gang` with each pod pinned to its node in `nodes`, or else to its node in `answer`."""
     names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
     roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)
     return replace(gang, roles=roles)

@@ -1,4 +1,4 @@
-"""Who leaves for pods that a running gang lacks: as for a gang that waits, but beside the pods that stay."""
+"""Chooses preemption victims for the missing pods of a running gang, whose other pods stay in place."""
 
 import bisect
 from collections.abc import Collection, Sequence
@@ -15,7 +15,7 @@ Victims = Sequence[victim_search.Running]
 
 @dataclass(frozen=True, slots=True)
 class Leaving:
-    """A victim; it keeps so many `pods`, or leaves whole."""
+    """A gang to preempt. `pods` is the number of pods that it keeps, 0 for a full eviction."""
 
     name: str
     reason: effects.Eviction
@@ -24,12 +24,9 @@ class Leaving:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Growth:
-    """A gang that runs, as it would be with more pods. Its questions change nothing.
+    """Read-only queries about adding pods to a running gang.
 
-    Attributes
-    ----------
-    stays : tuple of int
-        As in `events.GangChanged`.
+    `gang` has the new size, and `stays` is as in `events.GangChanged`.
     """
 
     state: machine_state.MachineState
@@ -37,14 +34,14 @@ class Growth:
     stays: tuple[int, ...]
 
     def is_possible_soon(self) -> bool:
-        """Return whether the gang has capacity and quota as soon as the pods are gone that end now."""
+        """Return whether the larger gang is within quota, and will fit once the terminating pods are gone."""
         state = self.state
         return (
             state.beyond_quota(self.gang) is None and self._fill(state.open_soon(self.gang, self._spare())) is not None
         )
 
     def leaving(self, now: float) -> list[Leaving]:
-        """Return the victims, those of the lowest priorities that suffice; nobody where that would not help."""
+        """Return the lowest-priority victims that let the gang grow, or [] if preemption is not allowed or would not help."""
         state, whole = self.state, replace(self.gang, min_member=0)
         if not (state.config.preempt and whole.preempts) or any(role.followers for role in whole.roles):
             return []
@@ -68,7 +65,7 @@ class Growth:
         return Leaving(victim.gang.name, cause, len(holding.placement.grants) - len(victim.grants))
 
     def _choose(self, weaker: Victims, holders: capacity_search.Holders) -> Victims:
-        """Return the victims with the grants that they lose. Searches are few, however many gangs run."""
+        """Choose a minimal set of victims, each with the grants that it loses. Bisection keeps placement searches few."""
         quota, held = holders.lacking(weaker), self.state.held
 
         def suffice(victims: Victims) -> bool:
@@ -77,7 +74,7 @@ class Growth:
         if not suffice(weaker):
             return []
         elastic = {each.gang.name: holders.elastic(each) for each in weaker} if self.state.config.shrink else {}
-        # The spare pods of an elastic gang go before any equally important gang goes whole.
+        # Shrink elastic gangs before evicting a whole gang of the same priority.
         parts = [each.beyond(0) for each in elastic.values() if each is not None]
         turns = sorted(
             [*((False, each) for each in parts), *((True, each) for each in weaker)],
@@ -102,7 +99,7 @@ class Growth:
         return [*victims.values()]
 
     def _spare(self) -> list[snapshots.Grant]:
-        """Return what the gang holds for pods that are gone."""
+        """Return the grants that the gang still holds for pods that no longer exist."""
         grants, stays = self.state.held[self.gang.name].placement.grants, set(self.stays)
         return [grant for old, grant in enumerate(grants) if old not in stays]
 
@@ -120,6 +117,6 @@ class Growth:
 
 
 def _ever_more(most: victim_search.Running, elastic: spare_pods.Elastic | None) -> Victims:
-    """Return what a victim can give up, from the least to `most`."""
+    """Return the options for preempting a victim, from the fewest lost pods up to `most`."""
     parts = [] if elastic is None else [elastic.beyond(step) for step in reversed(range(len(elastic.sizes)))]
     return [*(part for part in parts if len(part.grants) < len(most.grants)), most]

@@ -1,6 +1,6 @@
-"""Parts the pods that join a running gang together, where they prefer to spread or to keep apart.
+"""Applies soft spread and anti-affinity among pods that join a running gang at the same time.
 
-Each is taken as one that stays, and the rest is placed again: so they end up as if they had come one by one.
+Each new pod in turn is fixed and the rest are placed again, as if the pods had arrived one by one.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,13 +10,13 @@ from scheduler.placement import placements
 from scheduler.snapshot import bulk, snapshots
 
 MOST = 15
-"""Pods that are placed one by one: each costs a search for all the rest."""
+"""The maximum number of pods that are placed one by one. Each costs a search for all the remaining pods."""
 
 Fill = Callable[
     [snapshots.Snapshot, gangs.Gang, Mapping[int, snapshots.Grant], Mapping[int, int]],
     placements.Placement | reasons.Rejection,
 ]
-"""Places the pods of a gang that are not kept, by the request that each kept one has got."""
+"""A callback that places a gang's missing pods, given the grants and chosen request alternatives of its other pods."""
 
 
 def parted(
@@ -27,7 +27,10 @@ def parted(
     chosen: Mapping[int, int],
     answer: placements.Placement,
 ) -> placements.Placement:
-    """Return a placement of as many pods as an answer of `fill`, in which the new ones count for each other's preferences."""
+    """Place the new pods of `answer` again one by one, so that soft spread constraints count the earlier ones.
+
+    The number of placed pods stays the same.
+    """
     joining = [rank for rank in range(len(answer.grants)) if rank not in kept]
     if len(joining) < 2 or not any(rule.soft for rule in gang.balances):
         return answer

@@ -1,7 +1,7 @@
-"""Gangs whose pods have anti-affinity, affinity or topology spread over a node label that is no level.
+"""Enforces pod affinity, anti-affinity and spread whose topology key is not a level of the topology tree.
 
-The engine knows only the tree of domains. Where its answer breaks such a rule, it is asked again with fewer nodes, or with
-capacity for fewer pods on them. Every placement that is returned keeps the rules; a refusal is no proof that none exists.
+The engine only handles the tree. If its placement violates such a rule, it runs again with fewer nodes or with per-node
+pod limits. Every returned placement satisfies the rules, but a rejection does not prove that none exists.
 """
 
 from collections import Counter
@@ -16,7 +16,7 @@ from scheduler.placement import engine, placements, searches
 from scheduler.snapshot import admissions, snapshots, topologies
 
 TRIES = 64
-"""Questions to the engine for one gang, and one more for each of its pods."""
+"""The base limit on engine calls for one gang. Each pod of the gang adds one."""
 
 Answer = placements.Placement | reasons.Rejection
 Ask = Callable[[searches.Search, gangs.Gang], Answer]
@@ -30,14 +30,10 @@ def _ask_engine(search: searches.Search, gang: gangs.Gang) -> Answer:
 
 
 def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, running: Pods = ()) -> Answer:
-    """Place as many pods of a gang as can keep its rules over labels.
+    """Place as many pods of a gang as its `label_rules` allow, or return a rejection.
 
-    Parameters
-    ----------
-    ask : callable
-        Places a gang by all its other rules.
-    running : sequence of (str, int)
-        Pods that the rules count too, and that have their nodes.
+    `ask` places a gang under all its other constraints. `running` has the role and node of the pods that are already
+    placed, which the rules count too.
     """
     first = ask(search, gang)
     if not gang.label_rules or isinstance(first, reasons.Rejection):
@@ -62,7 +58,7 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
 def _search(
     search: searches.Search, rules: "_Rules", ask: Ask, first: placements.Placement, broken: gangs.LabelRule
 ) -> placements.Placement | None:
-    """Return the placement with the most pods that keeps the rules, after a first one that has broken one."""
+    """Retry with tighter restrictions after `first` violated `broken`; return the largest valid placement found, or None."""
     gang = rules.gang
     best, open_ways = None, [rules.narrower(_Way(gang), first, broken, search.snapshot)]
     for _ in range(TRIES + gang.size):
@@ -82,12 +78,12 @@ def _search(
 
 
 def is_broken(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
-    """Return whether a placement breaks a rule over a label."""
+    """Return whether a placement violates one of the gang's `label_rules`."""
     return _Rules(fleet, gang).broken(answer) is not None
 
 
 def _next(open_ways: list[Iterator["_Way"]]) -> "_Way | None":
-    """Take the next way, the narrowest first."""
+    """Take the next attempt from a stack of iterators, depth first, or return None when all are exhausted."""
     while open_ways:
         if (way := next(open_ways[-1], None)) is not None:
             return way
@@ -97,14 +93,10 @@ def _next(open_ways: list[Iterator["_Way"]]) -> "_Way | None":
 
 @dataclass(frozen=True, slots=True)
 class _Way:
-    """A gang with fewer places than it asked for.
+    """One placement attempt: the gang with additional restrictions on nodes.
 
-    Attributes
-    ----------
-    capacity : mapping of roles to mapping of node to int
-        How many pods some roles may have together on some nodes.
-    settled : frozenset of str
-        Roles that keep to one domain of the level that they require.
+    `capacity` limits, for a group of roles, the number of pods on each node. `settled` names the roles that are already
+    confined to one domain of their required level.
     """
 
     gang: gangs.Gang
@@ -112,7 +104,7 @@ class _Way:
     settled: frozenset[str] = frozenset()
 
     def place(self, search: searches.Search, ask: Ask) -> Answer:
-        """Ask for places; the capacity on the nodes is a resource that exists only during the question."""
+        """Place the restricted gang, enforcing the per-node pod limits through a temporary synthetic resource."""
         if not self.capacity:
             return ask(search, self.gang)
         gang, free, size = self.gang, search.snapshot.copy(), self.gang.size
@@ -139,9 +131,9 @@ def _needing(request: requests.PodRequest, resource: str) -> requests.PodRequest
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Rules:
-    """Evaluates placements of a gang, and says what to ask for instead.
+    """Checks placements against a gang's `label_rules`, and proposes tighter attempts after a violation.
 
-    With `by_role`, each role in turn gives way on a value that has too many pods; else the last pods do.
+    If a label value has too many pods, the last pods are displaced. With `by_role`, each role is tried in turn.
     """
 
     fleet: topologies.Topology
@@ -150,14 +142,14 @@ class _Rules:
     by_role: bool = False
 
     def broken(self, answer: placements.Placement) -> gangs.LabelRule | None:
-        """Return the first rule by which kube-scheduler could not bind all pods; None for none."""
+        """Return the first label rule that the placement violates, or None. kube-scheduler would not bind such pods."""
         new = self._pods(answer)
         return next((rule for rule in self.gang.label_rules if self._wrong(rule, new)), None)
 
     def narrower(
         self, way: _Way, answer: placements.Placement, rule: gangs.LabelRule, free: snapshots.Snapshot
     ) -> Iterator[_Way]:
-        """Yield the ways to try after a placement has broken a rule, the most promising first."""
+        """Yield more restricted attempts after a placement has violated `rule`, the most promising first."""
         new = self._pods(answer)
         if domains := self._in_or_out(way, new, rule):
             yield from domains
@@ -176,20 +168,20 @@ class _Rules:
         return [(role.name, grant.node) for (_, role, _), grant in ranks]
 
     def _counts(self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()) -> Counter[str]:
-        """Count the pods of a rule, or of some of its roles, by value; nodes without the label are in nobody's way."""
+        """Count the pods of the rule's roles, or of `roles`, by their node's label value. Unlabelled nodes are ignored."""
         column = admissions.compared(self.fleet, rule.label)
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
     def _counter(self, rule: gangs.LabelRule, used: Collection[str]) -> topology_spread.SpreadCounter[str]:
-        """Return the counter of a spread, or of an anti-affinity over the values that new pods use, without the new pods."""
+        """Return the rule's spread counter before the new pods are added. For anti-affinity it covers only `used` values."""
         before = self._counts(rule, self.running)
         if rule.kind == "apart":
             return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=1)
         return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(before)
 
     def _wrong(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
-        """Return the values on which new pods break a rule."""
+        """Return the label values at which the new pods violate `rule`."""
         added, before = self._counts(rule, new), self._counts(rule, self.running)
         if rule.kind == "together":
             return [value for value in added if value not in (before or list(added)[:1])]
@@ -199,7 +191,10 @@ class _Rules:
         return [value for value in added if first[value] and second[value]]
 
     def _in_or_out(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> list[_Way]:
-        """Return the gang inside a required domain that it has got, and outside: capacity in one is of no use in another."""
+        """Split an attempt in two: one confined to the required domain that was chosen, and one excluded from it.
+
+        Capacity in different required domains cannot be combined. Returns [] if no such domain is left to decide.
+        """
         tree, nodes = self.fleet.tree, dict(new)
         parts = [(self.gang.constraint.required, [role.name for role in self.gang.roles], "")]
         parts += [(role.constraint.required, [role.name], role.name) for role in self.gang.roles]
@@ -212,7 +207,10 @@ class _Rules:
         return []
 
     def _shared_values(self, rule: gangs.LabelRule, new: Pods, free: snapshots.Snapshot) -> list[str]:
-        """Return the values that all pods may share: those that the engine liked, then those with the most free GPUs."""
+        """Return the label values to try for pod affinity: those the engine chose, then those with the most free GPUs.
+
+        If matching pods already run, only their values are returned.
+        """
         if before := self._counts(rule, self.running):
             return list(before)
         column, liked = admissions.compared(self.fleet, rule.label), self._counts(rule, new)
@@ -226,7 +224,7 @@ class _Rules:
         return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in enough)]
 
     def _parted(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
-        """Yield ways to part two roles: one stays where it is, or one leaves a value that they share."""
+        """Yield attempts that separate two anti-affine roles: one keeps its label values, or is excluded from a shared one."""
         for stays, leaves in (rule.roles, rule.roles[::-1]):
             its = self._having(rule, self._counts(rule, (*self.running, *new), (stays,)))
             labelled = ~self._having(rule, {None})
@@ -236,7 +234,7 @@ class _Rules:
         yield from (self._excluding(way, shared, (role,)) for role in rule.roles if role in placed)
 
     def _limited(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> _Way:
-        """Return a way in which values with too many pods have capacity only for the first of these, where they are."""
+        """Return an attempt in which each overfull label value only admits its first pods, on their current nodes."""
         capacity = dict(way.capacity.get(rule.roles, {}))
         for value, most in self._most(rule, new).items():
             having = self._having(rule, {value})
@@ -247,7 +245,7 @@ class _Rules:
         return replace(way, capacity={**way.capacity, rule.roles: capacity})
 
     def _limited_by_role(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
-        """Yield ways in which one role has fewer pods on a value that has too many; the others may move within it."""
+        """Yield attempts that each reduce one role's pods on an overfull label value, leaving the other roles free."""
         value, most = next(iter(self._most(rule, new).items()))
         having, above = self._having(rule, {value}), self._counts(rule, new)[value] - most
         for role in rule.roles:
@@ -259,11 +257,11 @@ class _Rules:
                 yield replace(self._excluding(way, others, (role,)), capacity=capacity)
 
     def _most(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
-        """Return how many new pods to try next on values that have too many."""
+        """Return, for each overfull label value, how many new pods the next attempt may put there."""
         added = self._counts(rule, new)
         before = self._counter(rule, added)
         after, limit = before.plus(added), before.filled(added.total()).limit
-        if len(new) < self.gang.size:  # the emptiest value has no more capacity
+        if len(new) < self.gang.size:  # The emptiest value has no more capacity.
             limit = min(limit, after.limit)
         wrong = after.over_limit(added)
         above = {value: limit - before.pods[value] for value in wrong if after.pods[value] > limit}

@@ -1,4 +1,4 @@
-"""The last preference of pods with whole GPUs: to leave the GPUs in MIG mode to partitions, which can use no others."""
+"""Steers whole-GPU pods away from MIG-enabled GPUs, which partitions need. This is the weakest preference."""
 
 import operator
 from collections import defaultdict
@@ -17,12 +17,12 @@ from scheduler.snapshot import fleet_caches, topologies
 def preferred(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> placements.Placement:
-    """Return a place for a new gang without GPUs in MIG mode that is as good as an answer, or else that answer."""
+    """Return a placement that avoids MIG-enabled GPUs if it is as good as `answer`, otherwise `answer`."""
     fleet = search.snapshot.topology
     plain = kept_to(fleet, gang, answer)
     if plain is None:
         return answer
-    if gang.replica is not None:  # its nodes were chosen for its pool
+    if gang.replica is not None:  # Keep the nodes that were chosen for its inference pool.
         plain = spread_placement.bound_to(fleet, plain, answer)
     other = separate_roles.place(search, plain, held)
     return replace(other, gang=answer.gang, wish=answer.wish) if is_as_good(other, answer, fleet) else answer
@@ -31,7 +31,10 @@ def preferred(
 def kept_to(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, kept: Collection[int] = ()
 ) -> gangs.Gang | None:
-    """Return a gang whose whole GPUs may not be in MIG mode; None if an answer gives no such GPU to a new pod."""
+    """Return `gang` with MIG-enabled GPUs excluded for its whole-GPU roles.
+
+    Returns None if there is nothing to gain, because `answer` gives no such GPU to a pod outside the ranks in `kept`.
+    """
     closed = _in_mig_mode(fleet)
     if not closed:
         return None
@@ -47,7 +50,7 @@ def kept_to(
 def is_as_good(
     other: placements.Placement | reasons.Rejection, answer: placements.Placement, fleet: topologies.Topology
 ) -> TypeGuard[placements.Placement]:
-    """Return whether another placement has the same pods on the same models of GPUs, and is no slower and no wider."""
+    """Return whether `other` places the same pods on the same GPU models as `answer`, at least as fast and as compactly."""
     if isinstance(other, reasons.Rejection):
         return False
     if len(other.grants) != len(answer.grants) or other.choices != answer.choices:
@@ -61,7 +64,7 @@ def is_as_good(
 
 
 def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> Iterator[int]:
-    """Yield the depth of the tightest domain of all pods, and of those of each role."""
+    """Yield the level index of the smallest domain that contains the whole gang, then the same for each role."""
     nodes = defaultdict(list)
     for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False):
         nodes[role.name].append(grant.node)
@@ -71,7 +74,7 @@ def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pla
 
 @fleet_caches.per_fleet(1)
 def _in_mig_mode(fleet: topologies.Topology) -> frozenset[str]:
-    """Return the GPUs in MIG mode as `Admission.closed` names them; none where no model is there in both modes."""
+    """Return the MIG-enabled GPUs in the format of `Admission.closed`; empty unless a GPU model exists in both modes."""
     modes = {(gpu.model.name, gpu.mig_enabled) for shape in fleet.shapes for gpu in shape.machine.gpus}
     if len(modes) == len({model for model, _ in modes}):
         return frozenset()

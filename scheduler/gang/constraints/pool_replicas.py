@@ -1,13 +1,14 @@
-"""Where a replica of an inference pool had better go, of all places that have capacity for it now.
+"""Placement preferences for the replicas of an inference pool.
 
-What counts, in this order:
+A stage is one part of the pool's work, such as prefill or decode. Partners are replicas of another stage that work with
+this replica. The preferences, strongest first:
 
-1. It is near replicas that do the other part of the work, where these are more than those of its own stage.
-2. It is in a zone with such replicas.
-3. No zone, rack or node has more than a third of the replicas of its stage; half of them where there are only two.
-4. The same model ran there before, or runs there: on these GPUs it may be asleep, on this node its files may be in a cache.
+1. A small domain that has more partners than replicas of the same stage.
+2. A zone with a partner.
+3. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains.
+4. GPUs or nodes where the same model runs or ran, because it may still be in GPU memory or in the node's cache.
 
-A replica never waits for any of that, and never gets slower links between its GPUs for it.
+A replica never waits for these preferences, and never accepts less GPU bandwidth for them.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,30 +27,30 @@ from scheduler.snapshot import snapshots, topologies, trees
 Ints = NDArray[np.int64]
 
 PARTS = 3
-"""A domain gets no more than one part in so many of a pool's replicas."""
+"""A domain should get at most 1/`PARTS` of a stage's replicas."""
 
 ZONE = "zone"
-"""Level whose domains are so far from each other that what works together had better not be in two of them."""
+"""The level whose domains are too far apart for cooperating replicas to be split across them."""
 
 TRIES = 8
-"""Sets of nodes that are tried for one replica, the best first."""
+"""The maximum number of node sets that are tried for one replica, best first."""
 
 KEPT_S = 86_400.0
-"""A model that ran longer ago than this is forgotten."""
+"""How long the location of a finished replica is remembered."""
 
 PLACES = 64
-"""Places that are remembered of the replicas of one stage."""
+"""The maximum number of past locations that are remembered for each stage."""
 
 STAGES = 1000
-"""Stages of pools of which places are remembered."""
+"""The maximum number of stages, across all pools, whose past locations are remembered."""
 
 LOADED, CACHED = 2, 1
-"""The same GPUs had the model before; the node had it."""
+"""Scores for a model that ran before on the same GPUs (`LOADED`), or only on the same node (`CACHED`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """GPUs of a node, by name, on which a replica ran until some time."""
+    """The node and GPUs on which a replica ran, and the time when it stopped."""
 
     node: str
     gpus: frozenset[str]
@@ -58,16 +59,15 @@ class Place:
 
 @dataclass(slots=True, eq=False)
 class PastReplicas:
-    """Where replicas ran that have ended, the latest first, by pool and stage."""
+    """A bounded history of where finished inference replicas ran, by pool and stage, newest first."""
 
     _places: dict[tuple[str, str], tuple[Place, ...]] = field(default_factory=dict)
 
     def copy(self) -> "PastReplicas":
-        """Return a memory of its own."""
         return PastReplicas(dict(self._places))
 
     def add(self, holding: holdings.Holding, fleet: topologies.Topology, now: float) -> None:
-        """Remember where a gang is that gives its devices back; of gangs that are no replicas nothing is kept."""
+        """Record the nodes and GPUs of a replica that is freeing its devices. Other gangs are ignored."""
         replica = holding.gang.replica
         if replica is None:
             return
@@ -80,13 +80,13 @@ class PastReplicas:
             del self._places[next(iter(self._places))]
 
     def of(self, replica: gangs.Replica, now: float) -> tuple[Place, ...]:
-        """Return where the model of a replica ran lately."""
+        """Return where replicas of the same pool and stage ran within the last `KEPT_S` seconds."""
         places = self._places.get((replica.pool, replica.stage), ())
         return tuple(place for place in places if now - place.until <= KEPT_S)
 
 
 def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
-    """Return the replicas that leave for no gang of higher priority, because their pools keep so many warm."""
+    """Return the names of the replicas that are exempt from preemption: the oldest `Replica.warm` of each stage."""
     stages: dict[tuple[str, str], list[holdings.Holding]] = {}
     for holding in held:
         replica = holding.gang.replica
@@ -101,7 +101,7 @@ def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
 
 
 def is_warm(holding: holdings.Holding, held: Iterable[holdings.Holding]) -> bool:
-    """Return whether a gang is one of the replicas that `warm` names; the others are looked at only if it can be."""
+    """Return whether a gang is one of the replicas that its inference pool protects from preemption; see `warm`."""
     replica = holding.gang.replica
     return replica is not None and replica.warm > 0 and holding.gang.name in warm(held)
 
@@ -113,7 +113,7 @@ def _place(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> Pl
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Grades:
-    """How well each node suits a replica, by each preference; more is better."""
+    """The score of each node under each placement preference of a replica. Higher is better."""
 
     near: Ints
     apart: Ints
@@ -121,7 +121,7 @@ class _Grades:
 
     @property
     def whole(self) -> Ints:
-        """Return one number for each node, in which the first preference counts most."""
+        """One combined score for each node, which orders by `near`, then `apart`, then `loaded`."""
         return (self.near * (int(self.apart.max()) + 1) + self.apart) * (LOADED + 1) + self.loaded
 
 
@@ -132,12 +132,9 @@ def preferred(
     held: Iterable[holdings.Holding],
     past: Sequence[Place],
 ) -> placements.Placement:
-    """Return a place for a replica that fulfils more preferences than an answer of the engine, or else that answer.
+    """Return a placement that meets more of an inference replica's preferences than `answer`, or else `answer`.
 
-    Parameters
-    ----------
-    past : sequence of Place
-        Where its model ran lately.
+    `past` lists where the replica's model ran recently.
     """
     if gang.replica is None:
         return answer
@@ -173,7 +170,7 @@ def _is_of(gang: gangs.Gang, pool: str) -> bool:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Stage:
-    """Replicas as arrays, of which a large pool has hundreds: one entry for each pod, with its replica and its node."""
+    """A group of replicas as arrays, for speed. Each pod has one entry, with its replica index and its node."""
 
     holdings: Sequence[holdings.Holding]
     replicas: Ints
@@ -183,11 +180,11 @@ class _Stage:
         return len(self.holdings)
 
     def above(self, tree: trees.CompiledTree, level: int) -> Ints:
-        """Return for each pod the domain of a level in which it is, -1 for none."""
+        """Return each pod's domain at `level`, or -1 if it is in none."""
         return np.asarray(tree.ancestor[level][self.nodes], dtype=np.int64)
 
     def counts(self, tree: trees.CompiledTree, level: int) -> Ints:
-        """Return for each node how many of the replicas have pods in its domain of a level."""
+        """Return, for each node, how many of the replicas have a pod in that node's domain at `level`."""
         domains, size = self.above(tree, level) + 1, len(tree.names) + 1
         if len(self.nodes) > len(self.holdings):
             domains = np.unique(self.replicas * size + domains) % size
@@ -204,7 +201,10 @@ def _stage(several: Sequence[holdings.Holding]) -> _Stage:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Others:
-    """The other replicas of a pool: all of the same stage, those of them that have the same partners, and these partners."""
+    """The other replicas of a pool, relative to a new replica.
+
+    `own` have the same stage, `rivals` the same stage and unit, and `partners` the same unit but another stage.
+    """
 
     own: _Stage
     rivals: _Stage
@@ -212,7 +212,7 @@ class _Others:
 
 
 def _others(pool: Iterable[holdings.Holding], replica: gangs.Replica) -> _Others:
-    """Sort the other replicas of a pool by what they are to a new one."""
+    """Group a pool's running replicas by whether they share the stage or the unit of `replica`."""
     own, rivals, partners = [], [], []
     for holding in pool:
         other = holding.gang.replica
@@ -225,7 +225,7 @@ def _others(pool: Iterable[holdings.Holding], replica: gangs.Replica) -> _Others
 
 
 def _grades(search: searches.Search, gang: gangs.Gang, others: _Others, past: Sequence[Place]) -> _Grades:
-    """Grade all nodes for a replica."""
+    """Score all nodes for an inference replica by closeness to partners, spread and model caching."""
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
     return _Grades(
         near=_near(tree, others.rivals, others.partners) if others.partners else none,
@@ -235,9 +235,10 @@ def _grades(search: searches.Search, gang: gangs.Gang, others: _Others, past: Se
 
 
 def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
-    """Return the finest level at which each node shares a domain with more partners than replicas of its own stage, plus 1.
+    """Score each node by its closeness to partner replicas.
 
-    1 where it only shares a zone with a partner, 0 where not even that.
+    The score is 1 plus the finest level at which the node's domain has more `partners` than `rivals`. Otherwise it is 1
+    if the node's zone has a partner, and 0 if not.
     """
     near = np.zeros(tree.ancestor.shape[1], dtype=np.int64)
     for level in range(1, len(tree.levels)):
@@ -253,7 +254,10 @@ def _is_zone(tree: trees.CompiledTree, level: int) -> bool:
 
 
 def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
-    """Return for each node at which levels its domain may have another replica, one bit each, the coarsest first."""
+    """Score each node for spreading replicas, with one bit for each level at which its domain is below its share.
+
+    The coarsest level has the highest bit.
+    """
     tree, able = search.tree, search.score.demand(gang.roles[0].request).eligible > 0
     apart = np.zeros(len(able), dtype=np.int64)
     for level in range(1, len(tree.levels)):
@@ -265,10 +269,14 @@ def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
 
 
 def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, own: _Stage, past: Sequence[Place]) -> Ints:
-    """Return where the model runs or ran: `LOADED` where the GPUs that had it are free, and as many as are asked for."""
+    """Score each node by model caching.
+
+    The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node runs
+    or ran the model, and otherwise 0.
+    """
     fleet, asked = snapshot.topology, gang.roles[0].request
     loaded = np.zeros(len(fleet.nodes), dtype=np.int64)
-    if gang.replica and gang.replica.spread:  # else the pods may have been told to keep off each other
+    if gang.replica and gang.replica.spread:  # Otherwise the pods may have their own anti-affinity.
         loaded[own.nodes] = CACHED
     for place in past:
         row = fleet.row.get(place.node)
@@ -281,7 +289,7 @@ def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, own: _Stage, past: S
 
 
 def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[str]:
-    """Yield what is closed of the nodes where a model ran, so that only GPUs that had it are open."""
+    """Yield exclusions for the GPUs that did not run the model, on each node where it ran."""
     gpus: dict[str, frozenset[str]] = {}
     for place in past:
         gpus[place.node] = gpus.get(place.node, frozenset()) | place.gpus
@@ -293,14 +301,14 @@ def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[s
 
 
 def _are_loaded(fleet: topologies.Topology, answer: placements.Placement, past: Sequence[Place]) -> bool:
-    """Return whether all GPUs of a placement had the model before."""
+    """Return whether every GPU of the placement ran the replica's model before."""
     had = {(place.node, gpu) for place in past for gpu in place.gpus}
     places = [_place(fleet, grant, 0.0) for grant in answer.grants]
     return all((place.node, gpu) in had for place in places for gpu in place.gpus)
 
 
 def _closed(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
-    """Yield the largest domains without any open node."""
+    """Yield the names of the largest domains that contain none of `open_nodes`."""
     before = np.concatenate(([0], np.cumsum(open_nodes)))
     empty = before[tree.last_node] == before[tree.first_node]
     largest = empty & ~empty[np.maximum(tree.parent, 0)]
@@ -314,7 +322,7 @@ def _reasons(
     replicas: _Others,
     past: Sequence[Place],
 ) -> Iterator[str]:
-    """Yield what speaks for a place, in words."""
+    """Yield phrases for users that describe which of a replica's preferences its placement meets."""
     tree, node = fleet.tree, answer.grants[0].node
     own, partners = replicas.own, replicas.partners
     for level in range(len(tree.levels) - 1, 0, -1) if partners else ():

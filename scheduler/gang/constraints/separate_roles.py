@@ -1,6 +1,6 @@
-"""Gangs of which some roles may not share a domain, beside all that `spread_placement` holds them to.
+"""Enforces anti-affinity between the roles of a gang, on top of the constraints of `spread_placement`.
 
-Leaders of exclusive Jobs keep off each other so, and servers off the workers that would slow them down.
+Examples are the leaders of exclusive Jobs, and servers that avoid the workers that would slow them down.
 """
 
 from collections.abc import Iterable
@@ -18,24 +18,18 @@ from scheduler.placement.feasibility import node_capacity, refusals
 from scheduler.snapshot import fleet_caches, topologies
 
 TRIES = 64
-"""Ways to keep roles out of domains that are tried for one gang."""
+"""The maximum number of placement attempts in one search."""
 
 
 def place(
     search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding], quick: bool = False
 ) -> placements.Placement | reasons.Rejection:
-    """Place a gang so that kube-scheduler can bind all of its pods.
+    """Place a gang under all its required spread, affinity and anti-affinity rules, so that kube-scheduler can bind it.
 
-    Parameters
-    ----------
-    quick : bool
-        Whether the second search comes first. It needs few tries where there is much capacity, and may find worse places.
-
-    Notes
-    -----
-    Where two roles get a domain that they may not share, it is closed to either one: every right placement keeps one of
-    them out of it. So no placement is missed, as long as the tries last. They do not where many domains could hold both
-    roles, which then move on together from one to the next: in a second search the first role stays where it is.
+    If two anti-affine roles share a domain, the search branches by excluding the domain for one role or the other. That
+    misses no valid placement, but can use up `TRIES` when both roles keep moving to the next domain together. A second
+    search therefore fixes the first role in place. `quick` runs the second search first: it needs few attempts when
+    much is free, but may find a worse placement.
     """
     others = list(held)
     if gang.label_rules:
@@ -50,21 +44,21 @@ def place(
 
 
 def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
-    """Place a gang by the rules among its own pods: nobody knows which others will run when it starts."""
+    """Place a gang for a future start, applying only the rules among its own pods, since other pods will have changed."""
     if not gang.roles_apart:
         return label_values.place(search, gang)
     return place(search, replace(gang, balances=()), (), quick=True)
 
 
 def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
-    """Return a placement if it keeps the roles of its gang apart, else what `place_later` finds."""
+    """Return `answer` if it satisfies the anti-affinity between the gang's roles, otherwise retry with `place_later`."""
     return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
 
 
 def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
-    """Return the permanent refusal of a gang whose roles can't keep apart in the empty fleet; None where that is not proven.
+    """Return a permanent rejection if anti-affinity between the gang's roles provably fails even in an empty cluster.
 
-    Rules that count the pods of others are left out: these come and go.
+    Otherwise return None. Rules that count other gangs' pods are ignored, because those pods come and go.
     """
     if not gang.roles_apart or gang.minimum < gang.size:
         return None
@@ -79,11 +73,11 @@ def never(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None
 def _unkept_rules(
     fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> tuple[gangs.RolesApart, ...]:
-    """Return the rules of which each placement in the empty fleet breaks one; none where that is not proven."""
+    """Return the role anti-affinity rules that together rule out every placement in an empty cluster; () if unproven."""
     empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
     if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
         return (counted[0],)
-    # The proof would use all of its tries on a large fleet: the roles move on together from one domain to the next.
+    # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
     if isinstance(_search(empty, gang, [], stays=True)[0], placements.Placement):
         return ()
     ways = [gang]
@@ -107,7 +101,7 @@ def _unkept_rules(
 
 
 def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
-    """Return whether two roles each fit alone, and need more domains in sum than have capacity for a pod of either."""
+    """Return whether two anti-affine roles each fit alone, but together need more domains than are usable."""
     level = search.tree.level_index(rule.level)
     roles = [role for role in gang.roles if role.name in rule.roles]
     if level is None or len(roles) < 2:
@@ -115,7 +109,7 @@ def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesA
     above, usable, needed = search.tree.ancestor[level], set[int](), 0
     for role in roles:
         fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
-        if fit[above < 0].any():  # nodes outside all domains may hold both roles
+        if fit[above < 0].any():  # Nodes outside all domains may hold both roles.
             return False
         free = np.bincount(above[above >= 0], fit[above >= 0])
         free = np.minimum(free, role.spread.max_pods) if role.spread and role.spread.level == rule.level else free
@@ -127,7 +121,7 @@ def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesA
 
 
 def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
-    """Place each role as if the others took no devices: the engine can prove more of one role than of several."""
+    """Place each role independently, allowing overlap. The engine proves a misfit more easily for a single role."""
     placed = []
     for role in gang.roles:
         alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
@@ -145,7 +139,10 @@ def _refusal(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Re
 def _search(
     search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
-    """Return a placement or the first refusal, and whether ways were left untried."""
+    """Search for a placement that keeps anti-affine roles apart.
+
+    Returns the placement or the first rejection, and whether the search gave up with attempts left over.
+    """
     ways = [gang]
     refused: reasons.Rejection | None = None
     for _ in range(TRIES):
@@ -171,7 +168,7 @@ def _search(
 def _staying(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, rule: gangs.RolesApart
 ) -> gangs.Gang:
-    """Return a gang whose first role of a rule keeps to the domains that it has got, and whose second keeps off them."""
+    """Return `gang` with the rule's first role confined to its domains in `answer`, and the second excluded from them."""
     tree, (first, second) = fleet.tree, rule.roles
     level = tree.level_index(rule.level)
     assert level is not None
@@ -185,7 +182,7 @@ def _staying(
 def is_broken(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> bool:
-    """Return whether kube-scheduler could not bind all pods of a placement."""
+    """Return whether a placement violates a required spread, affinity or anti-affinity rule of the gang."""
     if label_values.is_broken(fleet, gang, answer):
         return True
     return _shared(fleet, gang, answer) is not None or spread_placement.violated(fleet, gang, answer, held) is not None
@@ -194,7 +191,7 @@ def is_broken(
 def _shared(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
 ) -> tuple[gangs.RolesApart, str] | None:
-    """Return a rule that a placement breaks, with the domain in which it does; None for none."""
+    """Return the first role anti-affinity rule that a placement violates, with the shared domain's name, or None."""
     if not gang.roles_apart:
         return None
     nodes, left = {}, [grant.node for grant in answer.grants]

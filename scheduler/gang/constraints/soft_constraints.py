@@ -1,6 +1,6 @@
 """Applies preferred affinity, soft spread and PreferNoSchedule taints.
 
-kube-scheduler would score nodes by these preferences. It has no choice any more when a plan has pinned the pods.
+kube-scheduler would score nodes by these preferences, but has no choice once a plan has pinned the pods.
 """
 
 import itertools
@@ -21,12 +21,12 @@ from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import admissions, snapshots, topologies
 
 MOST_EXCESSES = 8
-"""Sums of weights, or numbers of pods too many, that tell nodes apart; each costs a search where better nodes are full."""
+"""The maximum number of score tiers that nodes are divided into. Each tier can cost a placement search."""
 
 Names = frozenset[str]
 
 Placed = tuple[gangs.Gang, placements.Placement]
-"""A gang, bound by those of its preferences that it has got, and its place."""
+"""A gang whose satisfied preferences have been turned into hard constraints, and its placement."""
 
 
 def preferred(
@@ -36,7 +36,10 @@ def preferred(
     answer: placements.Placement,
     held: Iterable[holdings.Holding],
 ) -> Placed:
-    """Return a placement of as many pods that comes nearest to a gang's preferences; `preferring` as in `avoiding`."""
+    """Improve `answer` to meet as many soft constraints as possible, without placing fewer pods.
+
+    The preferences are read from `preferring`.
+    """
     fleet, best, missed = search.snapshot.topology, (gang, answer), []
     for narrower in avoiding(gang, preferring, held, fleet):
         if better := _as_many(search, narrower, answer, held):
@@ -52,7 +55,7 @@ def preferred(
     narrowed, best = best[0] != gang, parted(search, *best, held)
     if not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
         return best
-    # The emptiest domains may be too few: then the pods are further apart with those that have some of their like.
+    # There may be too few of the emptiest domains. Adding domains with matching pods then spreads the gang better.
     plain = replace(preferring, balances=())
     ways = (_as_many(search, narrower, answer, held) for narrower in avoiding(gang, plain, held, fleet))
     wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
@@ -62,7 +65,7 @@ def preferred(
 def _as_many(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> Placed | None:
-    """Place a gang with as many pods as an answer has; None without capacity."""
+    """Place `gang` and return it with its placement, or None unless that has as many pods as `answer`."""
     trial = separate_roles.place(search, gang, held)
     return (
         (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
@@ -70,7 +73,10 @@ def _as_many(
 
 
 def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
-    """Return a place with few of the nodes that a preference closes, where the others are too few; no slower, no wider."""
+    """Minimize the number of non-preferred nodes in a placement, when the preferred nodes alone are too few.
+
+    `narrower` is the gang restricted to preferred nodes. The result is no slower and no less compact than `placed`.
+    """
     (gang, answer), fleet = placed, search.snapshot.topology
     closed = {role.name: frozenset(role.request.nodes.closed) for role in narrower.roles}
 
@@ -85,7 +91,7 @@ def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held:
     if not around[answer.grants[0].node]:
         moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held)
         worse = closed_in(moved[1]) if moved else worse
-    count = high - 1  # if not even one can be spared, a single trial shows it
+    count = high - 1  # If not even one node can be dropped, the first attempt shows it.
     while low < high:
         narrow = gang
         for name, nodes in closed.items():
@@ -112,7 +118,10 @@ def _level(search: searches.Search, answer: placements.Placement) -> int:
 def _emptiest(
     search: searches.Search, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
 ) -> admissions.Mask | None:
-    """Return the domain, as small as that of an answer, whose preferred nodes have the most capacity; None where all are full."""
+    """Return the node mask of the domain with the most capacity on preferred nodes, or None if those are all full.
+
+    Only domains at the finest level that contains `answer` are compared.
+    """
     above = search.tree.ancestor[_level(search, answer)]
     capacity = np.zeros(len(above), dtype=np.int64)
     for role in (role for role in narrower.roles if role not in gang.roles):
@@ -124,7 +133,7 @@ def _emptiest(
 def _crowding(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> list[float]:
-    """Return for each preference, the coarsest first, how many of their like the pods find in their domains one by one."""
+    """Return, for each soft spread rule from coarsest to finest, how many pairs of matching pods the placement co-locates."""
     tree, crowding = fleet.tree, []
     for level, preference in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
         there = domain_counts.counter(gang, preference, held, fleet).pods if level else {}
@@ -139,12 +148,9 @@ def _crowding(
 def avoiding(
     gang: gangs.Gang, preferring: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
 ) -> Iterator[gangs.Gang]:
-    """Yield a gang with the nodes closed that its pods prefer to avoid, the most demanding first.
+    """Yield variants of `gang` that exclude non-preferred nodes, from the strictest to the most relaxed.
 
-    Parameters
-    ----------
-    preferring : Gang
-        Whose preferences count, role by role.
+    The preferences are read from the roles of `preferring`.
     """
     for names in _by_role(preferring, held, fleet):
         closed = gang
@@ -156,10 +162,10 @@ def avoiding(
 def parted(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> Placed:
-    """Return a placement of as many pods that comes nearest to the gang's preferences to spread or to keep apart.
+    """Improve `answer` for soft spread and preferred anti-affinity, without placing fewer pods.
 
-    Each preference in turn, the coarsest first, becomes a rule with the least slack at which the pods fit. The gang is
-    returned with these rules.
+    Each preference, the coarsest first, becomes a hard rule with the least slack at which the pods fit. Returns the
+    gang with these rules, and its placement.
     """
     fleet, tree = search.snapshot.topology, search.tree
     whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
@@ -172,7 +178,7 @@ def parted(
         there = domain_counts.counter(gang, preference, others, fleet).pods
         slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
         while low < high:
-            # Even shares are counted out in one domain of the required level: a large fleet has hundreds.
+            # Distribute pods within one domain of the required level only, since a large cluster has hundreds.
             inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
             if bound := _enforced(inside, gang, preference, slack, answer, others):
                 (best, answer), high = bound, slack
@@ -191,7 +197,10 @@ def _enforced(
     answer: placements.Placement,
     held: list[holdings.Holding],
 ) -> Placed | None:
-    """Return a gang that is bound by a preference with its place, or None. With a cap the engine keeps its pods near."""
+    """Place the gang with `preference` as a hard rule relaxed by `slack` pods, or return None if it does not fit.
+
+    A per-domain cap is tried first, because the engine then keeps the pods close together.
+    """
     bound = _bound_by(gang, preference, slack)
     if spread_placement.violated(search.snapshot.topology, bound, answer, held) is None:
         return bound, answer
@@ -200,7 +209,7 @@ def _enforced(
 
 
 def _capped(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gang:
-    """Return a gang with a limit for the pods of each role that has the preference in a domain, unless the role has its own."""
+    """Return `gang` with a cap of `most` pods per domain for each role that `preference` covers. Existing caps win."""
 
     def capped(role: gangs.Role) -> gangs.Role:
         caps = {preference.level: most} | dict(role.request.caps)
@@ -210,7 +219,7 @@ def _capped(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gan
 
 
 def _bound_by(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
-    """Return a gang for which a preference is a rule that allows a domain some more pods."""
+    """Return `gang` with `preference` turned into a hard rule that allows `slack` more pods per domain."""
     rule = replace(
         preference,
         soft=False,
@@ -223,7 +232,10 @@ def _bound_by(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.
 def beside_own(
     gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology, only: Sequence[str] = ()
 ) -> gangs.Gang:
-    """Return the missing pods of a gang, or `only` of some roles, as a gang whose balances count the pods that stay."""
+    """Return a gang made of the missing pods, whose soft spread rules count the running pods in `kept`.
+
+    `only` restricts the result to the named roles.
+    """
     if not (kept or only):
         return gang
     lacking = Counter(
@@ -248,7 +260,7 @@ def _by_role(
     held: Iterable[holdings.Holding],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield for each role the domains that its pods prefer to avoid, the most demanding first."""
+    """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
     tiers = {
         role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role)) for role in gang.roles
     }
@@ -266,7 +278,7 @@ def _beside(
     held: Iterable[holdings.Holding],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield the same while each role keeps off some nodes in any case."""
+    """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `avoided`."""
     preferences = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
     if not (gang.balances or any(avoided.values()) or any(preferences.values())):
         return
@@ -276,7 +288,7 @@ def _beside(
     graded = [{name: avoided[name] | _step(worse, step) for name, worse in preferences.items()} for step in steps]
     sets = [{name: names | crowded for name, names in each.items()} for each in graded]
     less = list(graded)
-    if sum(map(bool, preferences.values())) > 1:  # one role may have its preference where another can't
+    if sum(map(bool, preferences.values())) > 1:  # One role may get its preference even if another cannot.
         less += [avoided | {name: avoided[name] | worse[0]} for name, worse in preferences.items() if worse]
     eased = (
         {name: names | fuller for name, names in each.items()}
@@ -291,7 +303,7 @@ def _beside(
 
 
 def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
-    """Yield the nodes on which a pod breaks balances by more than the least number of pods, then by more than the next."""
+    """Yield shrinking sets of nodes to avoid, each tolerating a larger violation of the soft spread limits."""
     if not excess:
         return
     pods = np.zeros(len(fleet.nodes), dtype=np.int64)
@@ -302,7 +314,7 @@ def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> It
 
 
 def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Return few enough of some steps: the first ones, then ever fewer, and the last."""
+    """Sample at most `MOST_EXCESSES` of `steps` at geometrically growing intervals, including the first and the last."""
     if len(steps) <= MOST_EXCESSES:
         return steps
     return steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
@@ -313,7 +325,7 @@ def _step(worse: Sequence[Names], step: int) -> Names:
 
 
 def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
-    """Yield the nodes with less than the highest sum of weights, then those with less than the next."""
+    """Yield the nodes that score below the best preferred-affinity weight, then below the second best, and so on."""
     if not pod.nodes.preferred:
         return
     grades = np.zeros(len(fleet.nodes), dtype=np.int64)
@@ -330,9 +342,10 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Nam
 def _avoided(
     fleet: topologies.Topology, tolerations: tuple[node_admission.Toleration, ...], spread: tuple[str, ...]
 ) -> tuple[Names, ...]:
-    """Return the nodes with a reason for pods to go elsewhere, then those with more reasons, and at last none.
+    """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.
 
-    A reason is a taint that asks for it and is not tolerated, or that the node is in no domain of a level in `spread`.
+    A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `spread` at which it has no
+    domain.
     """
     column = admissions.labelled(fleet, node_admission.AVOIDED)
     taints = (() if value is None else value.split(",") for value in column.values)

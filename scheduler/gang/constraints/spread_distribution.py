@@ -18,10 +18,10 @@ from scheduler.snapshot import trees
 Ints = NDArray[np.int64]
 
 Spread = tuple[int, domain_counts.LevelCounter]
-"""The index of a level, and the counter of a constraint over it."""
+"""A level index and the pod counter of a spread constraint at that level."""
 
 TRIES = 256
-"""Combinations of final minimums that are tried."""
+"""The maximum number of combinations of final spread minimums that are tried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +33,13 @@ class Runs:
 
 
 def _unit(runs: Sequence[Runs], level: int) -> int:
-    """Return how many pods come to a domain of a level together."""
+    """Return the size of the pod groups that must stay together in a domain at `level`, or 1."""
     return max((run.size for run in runs if run.level >= level), default=1)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Span:
-    """The least and the most pods that each domain of a level may get, in steps of `unit`."""
+    """The minimum and maximum number of pods for each domain of a level, in multiples of `unit`."""
 
     domains: Ints
     least: Ints
@@ -50,14 +50,10 @@ class _Span:
 def distribute(
     tree: trees.CompiledTree, capacity: Ints, size: int, spreads: Sequence[Spread], runs: Sequence[Runs]
 ) -> list[tuple[int, int]]:
-    """Return domains of the finest level of any spread, in preorder, with the pods of each; [] if they do not fit.
+    """Distribute `size` pods over domains so that all spread constraints hold, or return [] if they do not fit.
 
-    Parameters
-    ----------
-    capacity : ndarray of int64, shape (V,)
-        Pods that each domain can take; 0 where none may go.
-    runs : sequence of Runs
-        Each within those before it.
+    The result has (domain, pod count) pairs at the finest level of any spread, in preorder. `capacity` is the number of
+    pods that each vertex of the tree can take. Each entry of `runs` nests within the previous one.
     """
     arrays = [np.array(list(counter.pods.items()), dtype=np.int64).reshape(-1, 2).T for _, counter in spreads]
     for minimums in _minimums([counter for _, counter in spreads], size):
@@ -75,7 +71,10 @@ def distribute(
 
 
 def _minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
-    """Yield the possible final minimums of the spreads, lowest first: then the fewest domains receive pods."""
+    """Yield candidates for each spread's minimum pod count after adding `size` pods.
+
+    Low values come first, because they use the fewest domains.
+    """
     ranges = [
         range(counter.minimum, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)
         if counter.max_skew and counter.pods
@@ -91,7 +90,7 @@ def _minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iter
 def _spans(
     tree: trees.CompiledTree, capacity: Ints, allowed: Sequence[tuple[int, _Span]], runs: Sequence[Runs]
 ) -> list[_Span]:
-    """Intersect what capacity and spreads allow on each level, the finest first; [] if that leaves a domain nothing."""
+    """Compute each domain's feasible range of pod counts, level by level from the finest; [] if any range is empty."""
     levels = {level for level, _ in allowed}
     levels |= {run.level for run in runs if 0 < run.level < max(levels)}
     spans: list[_Span] = []
@@ -115,14 +114,14 @@ def _spans(
 
 
 def _sums(tree: trees.CompiledTree, domains: Ints, below: _Span, values: Ints) -> Ints:
-    """Sum a value of the domains of a finer level over those of a coarser one."""
+    """For each of `domains`, sum `values` over the domains of `below` that it contains."""
     prefix = np.concatenate(([0], np.cumsum(values)))
     first, last = np.searchsorted(below.domains, domains), np.searchsorted(below.domains, tree.end[domains])
     return np.asarray(prefix[last] - prefix[first], dtype=np.int64)
 
 
 def _deal(tree: trees.CompiledTree, spans: Sequence[_Span], size: int) -> list[tuple[int, int]]:
-    """Give all pods to the domains of the coarsest level, and those of each to the domains in it, down to the finest."""
+    """Split `size` pods top-down within the ranges in `spans`; return (domain, pod count) pairs for the finest level."""
     given = [(0, size)]
     for span in reversed(spans):
         finer: list[tuple[int, int]] = []
@@ -136,7 +135,7 @@ def _deal(tree: trees.CompiledTree, spans: Sequence[_Span], size: int) -> list[t
 
 
 def _filled(least: Ints, most: Ints, size: int, unit: int) -> Ints:
-    """Return the least that each domain needs, and the rest in the domains that can take most."""
+    """Split `size` pods over domains: each gets its minimum, and the rest go to those with the largest maximum."""
     chosen, rest = least.copy(), size - int(least.sum())
     for row in np.lexsort((np.arange(len(most)), -most)):
         more = min(rest, int(most[row] - chosen[row])) // unit * unit

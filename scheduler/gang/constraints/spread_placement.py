@@ -1,6 +1,6 @@
-"""Places a gang under topology spread and anti-affinity constraints over levels, which the engine does not know.
+"""Enforces topology spread and anti-affinity over topology levels, which the engine does not model.
 
-If the engine's placement violates one, the pods are distributed over the domains and the engine is asked again.
+If the engine's placement violates a constraint, the pods are assigned to domains and the engine runs again.
 """
 
 import itertools
@@ -26,7 +26,7 @@ Counted = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
 def place(
     search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding]
 ) -> placements.Placement | reasons.Rejection:
-    """Place a gang as the engine does, or else with a number of pods for each domain that satisfies its constraints."""
+    """Place a gang with the engine; if that violates its spread constraints, retry with the pods pinned to domains."""
     answer = _packed(search, gang)
     if not _rules(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
         return answer
@@ -42,7 +42,7 @@ def place(
 
 
 def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-    """Ask the engine, and where it can't tell whether the gang fits, have it check the nodes that a packing names."""
+    """Run the engine, and if it hits its search limit, retry with node assignments from exact bin packing."""
     answer = engine.place(search.snapshot, gang, search.score, search.tiers)
     if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
         for bound in itertools.islice(exact_packs.ways(search, gang), engine.TRIES):
@@ -53,7 +53,7 @@ def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement |
 
 
 def refusal(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejection:
-    """Return the refusal of a gang that has capacity for so many pods only where they break a rule."""
+    """Build the rejection for a gang with `pods` pods that fit only by violating the spread constraint `rule`."""
     cause = Cause.of("Skew", skew=rule.skew, most=rule.most)
     if rule.source is Source.LOCAL_DISKS:
         cause = Cause.of("DisksElsewhere", rule.source, disks=rule.group)
@@ -66,7 +66,7 @@ def violated(
     answer: placements.Placement | reasons.Rejection,
     held: Iterable[holdings.Holding],
 ) -> gangs.Balance | None:
-    """Return the first constraint under which kube-scheduler could not bind all pods. A rejection violates them all."""
+    """Return the first hard spread constraint that `answer` violates, or None. A rejection violates them all."""
     rules = _rules(gang)
     if not rules or isinstance(answer, reasons.Rejection):
         return next(iter(rules), None)
@@ -74,14 +74,14 @@ def violated(
         new = Counter(
             int(fleet.tree.ancestor[level][node]) for node in domain_counts.matching_nodes(rule, gang, answer)
         )
-        # A role may select other nodes than the first one, whose domains the counter has.
+        # The counter has the first role's domains, and other roles may select different nodes.
         if counter.including(new).plus(new).over_limit(new):
             return rule
     return None
 
 
 def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> gangs.Gang:
-    """Return the placed pods of a gang bound to the nodes that they have in a placement."""
+    """Return `gang` reduced to the pods that `answer` places, each pinned to its node there."""
     nodes, roles = [fleet.nodes[grant.node].name for grant in answer.grants], []
     for role in gang.roles:
         own, nodes = nodes[: role.count], nodes[role.count :]
@@ -92,10 +92,10 @@ def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pl
 
 
 def in_turns(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
-    """Return a placement in which the pods of each role of an elastic gang take the domains of its widest spread in turn.
+    """Reorder an elastic gang's placement so that each role's pods go round-robin over its coarsest spread domains.
 
-    Its last pods are removed first. The rest has to be spread too where volumes tie each pod to its domain for good. Other gangs
-    are better off with neighbouring ranks near each other.
+    The last pods are removed first, and the rest must stay spread because volumes can tie a pod to its domain. Other
+    gangs are unchanged, since they benefit from neighbouring ranks being close.
     """
     level = min(filter(None, (fleet.tree.level_index(rule.level) for rule in _rules(gang) if rule.skew)), default=0)
     if not level or gang.minimum == gang.size:
@@ -111,12 +111,15 @@ def in_turns(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pl
 
 
 def _rules(gang: gangs.Gang) -> list[gangs.Balance]:
-    """Return the constraints that a gang's pods may violate together. A single pod is excluded from full domains."""
+    """Return the gang's hard spread constraints, or [] for a single pod, which is already excluded from full domains."""
     return domain_counts.hard_rules(gang) if gang.size > 1 else []
 
 
 def ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Holding]) -> Iterator[gangs.Gang]:
-    """Yield a gang whose pods are bound to domains that satisfy its constraints: all of them, or else as many as can be."""
+    """Yield variants of `gang` with the pods pinned to domains so that its hard spread constraints hold.
+
+    If the whole gang cannot be spread, yield the largest part that can, down to the gang's minimum size.
+    """
     counters = domain_counts.counters(gang, held, search.snapshot.topology) if _rules(gang) else ()
     rules = [(rule, level, counter) for rule, level, counter in counters if level]
     if not rules:
@@ -126,7 +129,7 @@ def ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Hold
         whole = True
         yield bound
     low, high, best = gang.minimum, gang.size - 1, None
-    while not whole and low <= high:  # if more pods can be spread, so can fewer
+    while not whole and low <= high:  # If more pods can be spread, so can fewer.
         middle = (low + high) // 2
         part = next(_bound_in_each(search, gang, rules, middle), None)
         low, high, best = (low, middle - 1, best) if part is None else (middle + 1, high, part)
@@ -135,7 +138,7 @@ def ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Hold
 
 
 def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, size: int) -> Iterator[gangs.Gang]:
-    """Yield the first pods of a gang bound to domains, for each domain of its required level that can have them all."""
+    """For each domain of the required level that can hold them, yield the gang's first `size` pods pinned to subdomains."""
     for domain in _domains(search, gang.constraint.required):
         inside = search.inside(domain)
         orders = (False, True) if len(gang.roles) > 1 else (False,)
@@ -150,7 +153,7 @@ def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, si
 
 
 def _domains(search: searches.Search, required: str) -> list[int]:
-    """Return the domains in which all pods may be, those with the fewest free GPUs first."""
+    """Return the domains of the `required` level, fewest free GPUs first, or the search's root if none is required."""
     level = search.tree.level_index(required) if required else None
     if not level:
         return [search.within]
@@ -168,10 +171,11 @@ def _bound(
     shared: Mapping[str, int],
     narrowest_first: bool,
 ) -> gangs.Gang | None:
-    """Return the first pods of a gang bound to domains that satisfy its constraints; None if none are found.
+    """Pin the gang's first `size` pods to domains that satisfy its spread constraints, or return None.
 
-    Roles are bound one after the other, each on what the ones before it leave, and inside the domain that `shared` has for
-    it. Those with alternatives are not. With `narrowest_first`, a role that may use one domain need not keep the skew by itself.
+    Roles are assigned in turn on the remaining capacity, each inside its domain in `shared`. Constrained roles with
+    request alternatives are not supported. With `narrowest_first`, roles with the fewest usable domains go first, and a
+    role with only one need not satisfy the skew by itself.
     """
     work = search.on(search.snapshot.copy()) if len(gang.roles) > 1 else search
     starts = itertools.accumulate((role.count for role in gang.roles), initial=0)
@@ -229,7 +233,10 @@ def _usable_domains(search: searches.Search, role: gangs.Role, level: int) -> in
 
 
 def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[str, int]]:
-    """Yield the ways to give roles that share a domain one with enough capacity, by role; one way where there are none."""
+    """Yield role-to-domain mappings that give each group of co-located roles a domain with enough capacity.
+
+    A gang without such groups yields one empty mapping.
+    """
     several, least = [], dict(zip(gang.roles, refusals.smallest(gang), strict=True))
     for group in gang.groups:
         wanted = [search.score.demand(role.request) for role in group]
@@ -241,7 +248,7 @@ def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[
 
 
 def _take(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
-    """Take the devices of a role that is bound, so that the next one gets others; return whether there are any."""
+    """Place one pinned role and allocate its devices in the scratch snapshot of `work`; return whether it fit."""
     alone = replace(gang, roles=(role,), min_member=0, constraint=gangs.TopologyConstraint())
     answer = engine.place(work.snapshot, alone, work.score, work.tiers)
     if isinstance(answer, reasons.Rejection):
@@ -253,7 +260,7 @@ def _take(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
 def _shares(
     search: searches.Search, role: gangs.Role, spreads: Sequence[spread_distribution.Spread]
 ) -> list[tuple[int, int]]:
-    """Return how many pods of a role each domain gets; [] if there is no way."""
+    """Return (domain, pod count) pairs that distribute a role within its spread constraints, or [] if none exist."""
     tree, finest = search.tree, max(level for level, _ in spreads)
     runs = [spread_distribution.Runs(tree.level_index(segment.level) or 0, segment.size) for segment in role.segments]
     finer = (segment for segment, run in zip(role.segments, runs, strict=True) if run.level > finest)
@@ -269,7 +276,7 @@ def _shares(
 
 
 def _summed(tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, int]]) -> Counter[int]:
-    """Sum the pods of some domains over the domains of a level that contain them."""
+    """Aggregate (domain, pod count) pairs by their ancestor domain at `level`."""
     pods = Counter[int]()
     for vertex, count in shares:
         pods[int(tree.ancestor[level][tree.first_node[vertex]])] += count
@@ -277,6 +284,6 @@ def _summed(tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, in
 
 
 def _uncapped(role: gangs.Role, levels: Collection[str]) -> gangs.Role:
-    """Return a role without the caps that stand for rules where nothing else is known."""
+    """Return `role` without its per-domain pod caps at `levels`, which only approximate the spread constraints."""
     caps = tuple(cap for cap in role.request.caps if cap[0] not in levels)
     return replace(role, request=replace(role.request, caps=caps))

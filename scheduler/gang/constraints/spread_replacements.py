@@ -12,10 +12,10 @@ from scheduler.placement import placements, searches
 from scheduler.snapshot import bulk, snapshots, topologies
 
 Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept, Mapping[int, int]], label_values.Answer]
-"""Finds the missing pods of a gang, given the grants of the others and which of their requests these have."""
+"""A callback that places a gang's missing pods, given the grants and chosen request alternatives of its other pods."""
 
 MOVES = 16
-"""Pods that are moved at most; each is one more search."""
+"""The maximum number of pods that are moved. Each costs one more search."""
 
 
 def rebalance(
@@ -25,10 +25,11 @@ def rebalance(
     first: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> placements.Placement | reasons.Rejection:
-    """Move a few new pods of a placement to domains that can take one more, or else distribute all of them again.
+    """Correct the replacement pods in `first` to satisfy topology spread, by moving a few or redistributing them all.
 
-    Pods that exceed the skew must wait. kube-scheduler would bind them: by default it compares only the node to which a pod
-    is pinned. It does check the other rules itself, and their counts may be too high, so these refuse nothing here.
+    Returns a rejection if the skew is still exceeded. kube-scheduler would not catch that, because by default it only
+    considers the node that a pod is pinned to. Other rules cause no rejection: kube-scheduler checks them itself, and
+    their counts here may be too high.
     """
     fleet, fill = search.snapshot.topology, filling(search)
     answer = _move_surplus(search, gang, running, first, held)
@@ -47,7 +48,7 @@ def rebalance(
 
 
 def filling(search: searches.Search) -> Fill:
-    """Return `replacements.fill` with the policy of a search."""
+    """Return `replacements.fill` bound to the scoring policy and bandwidth tiers of `search`."""
 
     def fill(
         snapshot: snapshots.Snapshot, gang: gangs.Gang, running: replacements.Kept, chosen: Mapping[int, int]
@@ -64,7 +65,10 @@ def _move_surplus(
     answer: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> placements.Placement:
-    """Move new pods until one can't be. They stay nearer to the others than when they are all distributed again."""
+    """Move new pods out of overfull domains one at a time, until the constraints hold or a pod cannot be moved.
+
+    This keeps them closer to the running pods than a full redistribution.
+    """
     snapshot = search.snapshot
     for _move in range(MOVES):
         surplus = _surplus(snapshot.topology, gang, running, answer, held)
@@ -85,7 +89,7 @@ def _move_surplus(
 def _redistributed(
     search: searches.Search, gang: gangs.Gang, running: replacements.Kept, held: Sequence[holdings.Holding]
 ) -> Iterator[gangs.Gang]:
-    """Yield a gang whose new pods are bound to domains like a gang of their own beside the running pods."""
+    """Yield variants of `gang` with the missing pods pinned to domains that satisfy its spread, counting running pods."""
     fleet, tree = search.snapshot.topology, search.tree
     rules = (
         replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
@@ -115,7 +119,7 @@ def is_no_worse(
     answer: placements.Placement,
     held: Iterable[holdings.Holding],
 ) -> bool:
-    """Return whether the new pods of another placement satisfy the constraints, or those of an answer violate them too."""
+    """Return False only if the new pods violate a spread constraint in `other` but none in `answer`."""
     if not (running and answer.gang.balances):
         return True
     others = list(held)
@@ -127,7 +131,7 @@ def is_no_worse(
 
 
 def _units(gang: gangs.Gang, running: replacements.Kept, rank: int) -> Iterator[range]:
-    """Yield the ranks that may move for the sake of a pod: itself, then its segments of which no pod runs."""
+    """Yield rank ranges to move in order to relocate a pod: the pod alone, then each of its segments with no running pod."""
     yield range(rank, rank + 1)
     role, index = next((role, index) for other, role, index in gang.ranks() if other == rank)
     for segment in reversed(role.segments):
@@ -149,7 +153,7 @@ def _moved(
     answer: placements.Placement,
     moved: Collection[int],
 ) -> label_values.Answer:
-    """Place some new pods of an answer again, beside all others."""
+    """Place the ranks in `moved` again, while all other pods of `answer` stay fixed."""
     others, left = _without(answer, moved), snapshot.copy()
     bulk.take_all(left, [grant for rank, grant in others.items() if rank not in running])
     return fill(left, gang, others, {rank: pick for rank, pick in enumerate(answer.choices) if rank not in moved})
@@ -181,7 +185,7 @@ def _surplus(
     answer: placements.Placement,
     held: Sequence[holdings.Holding],
 ) -> tuple[int, str, str] | None:
-    """Return rank, role and domain of a new pod that violates a constraint; None for none."""
+    """Return the rank, role and domain of a new pod that violates a hard spread constraint, or None."""
     for _, counter, own in _counts(fleet, gang, dict(enumerate(answer.grants)), held):
         new = {vertex: rank for rank, vertex in own.items() if rank not in running}
         if over := counter.over_limit(new):

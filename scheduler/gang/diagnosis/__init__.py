@@ -1,1 +1,1 @@
-"""Finds the constraint that blocks a gang, by asking the engine again with one kind of constraint dropped at a time."""
+"""Finds the constraint that blocks a gang, by rerunning the engine with one kind of constraint dropped at a time."""

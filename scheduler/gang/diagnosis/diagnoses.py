@@ -1,6 +1,6 @@
-"""The one diagnosis: refines the machine's refusal of a gang, step by step, into the causes that block it.
+"""Refines the machine's rejection of a gang, step by step, into the causes that really block it.
 
-It runs outside `Machine.handle`, when a refusal is reported, so that it costs the queue and the simulator nothing.
+This runs outside `Machine.handle`, when a rejection is reported, so it does not slow the queue or the simulator.
 """
 
 from collections.abc import Callable, Container, Iterable
@@ -16,19 +16,19 @@ from scheduler.model.reasons import SHORTAGES, Reason, Rejection
 P = TypeVar("P", bound=probes.Probe)
 
 Step = tuple[Container[Reason], Callable[[P, Rejection], Rejection]]
-"""The reasons to which a step applies, as the steps before it have left the refusal, and the step."""
+"""A set of reasons, and a function that refines a rejection whose current reason is in that set."""
 
 ANY = frozenset(Reason)
 
 BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
-"""The rules as which the engine is told that a leader needs a domain for itself and its followers."""
+"""The reasons that the engine gives when a leader pod finds no domain for itself and its followers."""
 
 NO_PODS = {foreign_pods.COMING: causes.DAEMONS_EXPECTED, foreign_pods.DETACHING: causes.VOLUMES_DETACHING}
-"""What replaces `causes.PODS_TERMINATING` for holders that are no pods, by their kind."""
+"""The cause that replaces `causes.PODS_TERMINATING` for each kind of holder that is not a real pod."""
 
 
 def _of_holders(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Tell apart what is about to be free: the machine takes all of it for terminating pods."""
+    """Replace the cause "pods are terminating" if the gang really waits for DaemonSet pods or detaching volumes."""
     staying: set[str] = set()
     for kind, cause in NO_PODS.items() if causes.PODS_TERMINATING in refusal.causes else ():
         own = {holder for holder in probe.machine.foreign.ending if holder.startswith(f"{kind}/")}
@@ -39,7 +39,7 @@ def _of_holders(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def _with_own_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add the nodes that are reserved for the gang: the machine names them only in the quick queue."""
+    """Add to a rejection the nodes that are reserved for the gang. The machine does so itself only in the quick queue."""
     own, others_first = probe.machine.reservations.starving, Cause("HigherPriorityFirst")
     if own is None or own.owner.name != refusal.gang or not own.nodes or others_first in refusal.causes:
         return refusal
@@ -89,7 +89,7 @@ OF_REJECTION: tuple[Step[probes.Probe], ...] = (
 
 
 def diagnose(machine: decision_machine.Machine, refusal: Rejection) -> Rejection:
-    """Return a refusal with the reason and the causes that block its gang."""
+    """Refine a waiting gang's rejection with the precise reason and causes that block it."""
     entry = machine.queue.waiting.get(refusal.gang)
     steps = OF_TOPOLOGY if refusal.reason in BY_LEADERS else OF_CAPACITY
     if _lacks_disks(refusal):
@@ -105,19 +105,23 @@ def diagnose(machine: decision_machine.Machine, refusal: Rejection) -> Rejection
 
 
 def why(machine: decision_machine.Machine, name: str) -> Rejection | None:
-    """Return why a gang waits as of now, None when it does not wait."""
+    """Return the diagnosed reason why the named gang is waiting now, or None if it is not waiting."""
     refusal = machine.why(name)
     if refusal is None:
         return None
     if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.ends_soon:
-        refusal = serving.with_ending_pods(machine, machine.queue.waiting[name], refusal)  # else known only in a pass
+        # Otherwise this is only computed during a scheduling pass.
+        refusal = serving.with_ending_pods(machine, machine.queue.waiting[name], refusal)
     return diagnose(machine, refusal)
 
 
 def of_effect(
     machine: decision_machine.Machine, effect: effects.Effect, event: events.Event | None = None
 ) -> effects.Effect:
-    """Return an effect with its refusal diagnosed; the `event` that it follows says which pods of a gang run."""
+    """Return a `Wait` or `Reject` effect with its rejection diagnosed, and any other effect unchanged.
+
+    `event` caused the effect. For a growing gang it identifies the running pods.
+    """
     if not isinstance(effect, effects.Wait | effects.Reject):
         return effect
     gang, refusal = effect.gang, effect.rejection
@@ -128,7 +132,7 @@ def of_effect(
         refusal = diagnose(machine, refusal) if _lacks_disks(refusal) else refusal
     else:
         refusal = diagnose(machine, refusal)
-        # Others were preempted for it in the same decision: what it lacked is not known now.
+        # The gang started by preemption in the same decision, so its shortage can no longer be computed.
         if (
             gang.name in machine.held
             and shortfalls.in_usable_domain(probes.Probe(machine, gang), refusal) is not refusal
@@ -138,7 +142,7 @@ def of_effect(
 
 
 def _lacks_disks(refusal: Rejection) -> bool:
-    """Return whether a spread stands for the free disks of nodes, which users know as a resource."""
+    """Return whether a spread rejection really means a shortage of local disks, which are modelled as a spread."""
     return refusal.reason is Reason.SPREAD and refusal.comes_from(Source.LOCAL_DISKS)
 
 

@@ -1,4 +1,4 @@
-"""Diagnoses the new pods of a running gang, which have to fit beside the others."""
+"""Diagnoses why the new pods of a running gang do not fit next to its existing pods."""
 
 from collections import Counter
 from dataclasses import dataclass, field, replace
@@ -18,43 +18,44 @@ from scheduler.snapshot import snapshots, trees
 
 @dataclass
 class GrowthProbe(probes.Probe):
-    """A running gang that has changed; `stays` is as in `events.GangChanged`."""
+    """Read-only placement queries about the new pods of a running gang. `stays` is as in `events.GangChanged`."""
 
     stays: tuple[int, ...] = field(kw_only=True)
 
     @cached_property
     def running(self) -> replacements.Kept:
-        """Return the devices of the pods that stay, by rank."""
+        """The grants of the pods that keep running, by rank."""
         return self.machine.staying(self.gang, self.stays)
 
     @cached_property
     def asked(self) -> gangs.Gang:
-        """Return the gang without the domains that it may not use."""
+        """The gang with exclusions added for the domains that it may not use."""
         return self.machine.asked(self.gang)
 
     @cached_property
     def free(self) -> snapshots.Snapshot:
-        """Return the capacity that the new pods may use, with that of the pods which are gone."""
+        """The capacity available to the new pods, including the grants of the gang's lost pods."""
         grants = self.machine.held[self.gang.name].placement.grants
         return self.machine.open_to(self.gang, [grant for old, grant in enumerate(grants) if old not in self.stays])
 
     @cached_property
     def new(self) -> gangs.Gang:
-        """Return the pods without devices as a gang without rules."""
+        """The unplaced pods as a separate gang, without topology or inter-pod constraints."""
         counts = Counter(role.request for rank, role, _ in self.asked.ranks() if rank not in self.running)
         roles = (gangs.Role(f"new-{turn}", counts[pod], replace(pod, caps=())) for turn, pod in enumerate(counts))
         return gangs.Gang(self.gang.name, tuple(roles))
 
     def fits(self, gang: gangs.Gang) -> bool:
-        """Return whether the new pods of a variant fit beside the running ones."""
+        """Return whether the new pods of `gang`, a variant of the probed gang, fit next to the running pods."""
         answer = replacements.fill(self.free, gang, self.running, self.machine.scoring, self.machine.tiers)
         return not isinstance(answer, Rejection)
 
 
 def in_usable_domain(probe: GrowthProbe, refusal: Rejection) -> Rejection:
-    """Name a nearest domain that has a node for the new pods: where none has capacity, the engine names the first.
+    """Correct or clear a rejection's `nearest` domain if it has no node that the new pods could use.
 
-    For a segment, the usable domain with the most free GPUs is named instead, within the domain of the whole gang.
+    When no domain has capacity, the engine just names the first. For a segment, this names the usable domain with the
+    most free GPUs inside the gang's domain.
     """
     if not probe.running:
         return shortfalls.in_usable_domain(probes.Probe(probe.machine, probe.gang), refusal)
@@ -70,7 +71,7 @@ def in_usable_domain(probe: GrowthProbe, refusal: Rejection) -> Rejection:
     held = tree.sums(fit * inside) * (tree.level == tree.level[named])
     segment = role.segment if role.segment and role.segment.level == refusal.level else None
     if any(each.request != role.request for each in roles) or not held.any() or not segment or role.constraint.required:
-        return replace(refusal, nearest="")  # the engine does not say which of the new pods it has refused
+        return replace(refusal, nearest="")  # The engine does not report which new pod failed.
     gpus = tree.sums(np.bitwise_count(probe.free.free_mask).astype(np.int64) * (fit > 0))
     vertex = int(np.where(held > 0, gpus, -1).argmax())
     there = probe.refuse(gangs.Gang(asked.name, (gangs.Role(role.name, segment.size, role.request),)), within=vertex)
@@ -80,13 +81,13 @@ def in_usable_domain(probe: GrowthProbe, refusal: Rejection) -> Rejection:
 
 
 def by_rules(probe: GrowthProbe, refusal: Rejection) -> Rejection:
-    """Report the rule instead of a shortage, be it about other pods or about the gang's own."""
+    """Replace a shortage with the constraint that really blocks the new pods, if they would fit without it."""
     ruled = relaxations.by_node_rules(probe, refusal)
     return relaxations.by_own_pods(probe, refusal) if ruled is refusal and probe.running else ruled
 
 
 def of_all_new_pods(probe: GrowthProbe, refusal: Rejection) -> Rejection:
-    """Count what the new pods lack together: the engine counts for the first role, segment or pod."""
+    """Recompute a shortage for all new pods together. The engine only reports the first role, segment or pod."""
     tree, asked = probe.fleet.tree, probe.asked
     vertex = trees.vertices(tree).get(refusal.nearest)
     if vertex is None or not 0 < len(probe.running) < asked.size - 1 or alternatives.exist(asked):
@@ -99,12 +100,13 @@ def of_all_new_pods(probe: GrowthProbe, refusal: Rejection) -> Rejection:
     if missing <= refusal.missing:
         return refusal
     by_nodes = Counter(role.request.nodes.written for _, role, _ in probe.new.ranks())
-    different = (Cause.of("DifferentNodes", counts=tuple(by_nodes.items())),)  # the engine names those of the first pod
+    # The engine only reports the node constraints of the first pod.
+    different = (Cause.of("DifferentNodes", counts=tuple(by_nodes.items())),)
     return replace(refusal, missing=missing, causes=different if len(by_nodes) > 1 else refusal.causes)
 
 
 def of_too_many(probe: GrowthProbe, refusal: Rejection) -> Rejection:
-    """Count what new pods lack now that the fleet could not hold all at once: they join as capacity becomes free."""
+    """Turn a "too large" rejection of a growing gang into its current shortage, since new pods can join gradually."""
     if not probe.running:
         return refusal
     if never := probe.machine.never(probe.gang):
@@ -116,7 +118,7 @@ def of_too_many(probe: GrowthProbe, refusal: Rejection) -> Rejection:
 
 
 def beside_quota(probe: GrowthProbe, refusal: Rejection) -> Rejection:
-    """Add to a lack of quota the pods that no node could hold: the quota is checked first."""
+    """Extend a quota rejection if a pod is also too large for every node, which the earlier quota check would hide."""
     never = engine.never(replace(probe.gang, min_member=0), probe.machine.scoring)
     if never is None or never.reason is not Reason.POD_TOO_LARGE:
         return refusal

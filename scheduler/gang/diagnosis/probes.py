@@ -1,4 +1,4 @@
-"""The questions that a diagnosis asks the engine about one gang. None changes the machine."""
+"""Read-only placement queries that a diagnosis runs for one gang."""
 
 from dataclasses import dataclass
 from functools import cached_property
@@ -16,7 +16,10 @@ from scheduler.snapshot import snapshots, topologies
 
 @dataclass
 class Probe:
-    """A refused gang; without an `entry` in the queue it runs, and all its pods are recreated."""
+    """Read-only placement queries about a gang that does not fit.
+
+    Without a queue `entry`, the gang holds devices and all its pods are being recreated.
+    """
 
     machine: decision_machine.Machine
     gang: gangs.Gang
@@ -24,12 +27,11 @@ class Probe:
 
     @property
     def fleet(self) -> topologies.Topology:
-        """Return the nodes."""
         return self.machine.scoring.topology
 
     @cached_property
     def asked(self) -> gangs.Gang:
-        """Return the gang as the engine is asked for it: with its followers, and without the domains it may not use."""
+        """The gang as the engine receives it, with follower pods and domain exclusions added."""
         if self.entry is None:
             return followed_gangs.with_followers(self.machine.asked(self.gang), self.fleet)
         return self.machine.asked_whole(self.entry)
@@ -41,24 +43,24 @@ class Probe:
 
     @property
     def idle(self) -> snapshots.Snapshot:
-        """Return the capacity that it could use if nothing ran."""
+        """The capacity that the gang could use if nothing were running."""
         return self.machine.idle_for(self.gang) or node_capacity.empty_fleet(self.fleet)
 
     def fits(self, gang: gangs.Gang) -> bool:
-        """Return whether a variant of the gang has a placement now."""
+        """Return whether `gang`, a variant of the probed gang, fits now."""
         return engine.fits(self.free, gang, self.machine.scoring, self.machine.tiers)
 
     def refuse(self, gang: gangs.Gang, free: snapshots.Snapshot | None = None, within: int = 0) -> reasons.Rejection:
-        """Return what counting shows a variant to lack; `SEARCH_LIMIT` if it shows nothing."""
+        """Return the shortage that counting resources proves for `gang`, or a `SEARCH_LIMIT` rejection if it proves none."""
         wanted = [self.machine.scoring.demand(role.request) for role in gang.roles]
         return refusals.refuse(free or self.free, gang, wanted, within)
 
     def short(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
-        """Return what the roles of a variant lack together on the nodes that they may use, with any alternatives."""
+        """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
         wanted = [role_pools.least(role.request, self.machine.scoring.demand) for role in gang.roles]
         return role_pools.short(self.free, gang, wanted, within)
 
     def when_empty(self, *asked: requests.PodRequest) -> NDArray[np.int64]:
-        """Return by node of the empty fleet how many pods of each request it holds, summed."""
+        """Return how many pods each node could hold if it were empty, summed over the given requests."""
         empty, demand = node_capacity.empty_fleet(self.fleet), self.machine.scoring.demand
         return np.asarray(sum(node_capacity.pods_that_fit(empty, demand(pod)).astype(np.int64) for pod in asked))

@@ -21,9 +21,9 @@ Drop = Callable[[gangs.Gang], gangs.Gang]
 
 
 def blocking(gang: gangs.Gang, fits: Callable[[gangs.Gang], bool], *drops: Drop) -> Drop | None:
-    """Apply drops one on top of the other, and return the first after which a gang fits; None if all do not suffice.
+    """Apply the relaxations in `drops` cumulatively, and return the first after which the gang fits, or None.
 
-    The widest variant is tried first: most gangs do lack capacity, and that costs one search then.
+    The fully relaxed gang is tried first. Most gangs really lack capacity, and that then costs only one search.
     """
     _, *variants = itertools.accumulate(drops, lambda before, drop: drop(before), initial=gang)
     if variants[-1] == gang or not fits(variants[-1]):
@@ -33,12 +33,12 @@ def blocking(gang: gangs.Gang, fits: Callable[[gangs.Gang], bool], *drops: Drop)
 
 
 def by_node_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Report the rule instead of a shortage if the gang would fit on nodes that it may not use.
+    """Replace a shortage with the blocking rule if the gang would fit on nodes that it is excluded from.
 
-    A spread is the reason only if the gang would fit without it, and still be beside its volumes and the pods it needs.
+    Spread is reported only if dropping it is enough while volume and pod affinity constraints still apply.
     """
     asked = (each for role in probe.gang.roles for each in (role.request, *role.request.alternatives))
-    own = {name for each in asked for name in each.nodes.closed}  # such as GPUs that its claims don't select
+    own = {name for each in asked for name in each.nodes.closed}  # For example, GPUs that its claims do not select.
 
     def without_excluded_domains(gang: gangs.Gang) -> gangs.Gang:
         return gangs.with_nodes(
@@ -52,7 +52,7 @@ def by_node_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def by_own_pods(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Report the rule instead of a shortage if only the gang's running pods keep a new one off nodes with capacity."""
+    """Replace a shortage with spread or anti-affinity if only the gang's own running pods exclude a new pod."""
     if not blocking(probe.asked, probe.fits, _without_caps):
         return refusal
     spread = any(rule.skew and not rule.soft for rule in probe.asked.balances)
@@ -60,7 +60,7 @@ def by_own_pods(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def by_spread(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Report a topology spread instead of excluded nodes if the gang would start without it."""
+    """Change the rejection's reason to `SPREAD` if the gang would fit without its topology spread constraints."""
 
     def fits(gang: gangs.Gang) -> bool:
         assert probe.entry is not None
@@ -70,9 +70,9 @@ def by_spread(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def by_unschedulable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Report taints or unschedulable nodes if the other nodes could not hold the gang even when idle.
+    """Report taints or unschedulable nodes as the reason if the remaining nodes could not hold the gang even when idle.
 
-    Where they could, the gang waits for capacity: tainted nodes are mostly those of other people.
+    Otherwise the reason stays a shortage, because tainted nodes are usually meant for other users.
     """
     gang = probe.gang
     if alternatives.exist(gang) or (probe.machine.idle_for(gang) is None and not admissions.tainted(probe.fleet)):
@@ -90,7 +90,7 @@ def by_unschedulable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection
 
 
 def without_idle_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Leave out the rules that exclude only domains which the gang could not use anyway."""
+    """Remove spread causes from a rejection if they only exclude domains that the gang could not use anyway."""
     if not probe.gang.balances:
         return refusal
     fleet, asked = probe.fleet, probe.asked
@@ -108,7 +108,7 @@ def _elsewhere(refusal: Rejection, reason: reasons.Reason) -> Rejection:
 
 
 def _excluding(probe: probes.Probe) -> reasons.Reason:
-    """Return the reason for a gang that fits only in domains from which the machine excludes it."""
+    """Return why the gang is excluded from the domains where it would fit: spread, local disks or another exclusion."""
     for rule in (rule for rule in probe.asked.balances if rule.skew or rule.source is Source.LOCAL_DISKS):
         if any(excluded_domains.overfull(replace(probe.asked, balances=(rule,)), probe.machine.held, probe.fleet)):
             return Reason.SPREAD if rule.skew else Reason.RESOURCE
@@ -116,7 +116,10 @@ def _excluding(probe: probes.Probe) -> reasons.Reason:
 
 
 def _unruled(nodes: node_admission.Admission) -> node_admission.Admission:
-    """Drop what other pods and volumes require. A node without the devices of another driver has no capacity either way."""
+    """Drop the node requirements that come from other pods or from volumes.
+
+    Requirements for other drivers' devices stay, because a node without them has no capacity either way.
+    """
     selector = (
         each for each in nodes.selector if each.source is Source.OTHER_DEVICES or not (each.passing or each.volume)
     )
@@ -140,6 +143,6 @@ def _without_caps(gang: gangs.Gang) -> gangs.Gang:
 
 
 def _with_taints_only(role: gangs.Role) -> gangs.Role:
-    """Drop all that comes and goes, but for taints."""
+    """Return `role` without its transient node constraints, but still subject to taints."""
     own = role.request.nodes.tolerations
     return replace(role, request=role.request.with_nodes(lambda nodes: replace(nodes.lasting, tolerations=own)))

@@ -1,4 +1,4 @@
-"""Counts again what a gang lacks. The engine stops at the first role, resource or domain that fails."""
+"""Recomputes a gang's full shortage, because the engine stops at the first role, resource or domain that fails."""
 
 from dataclasses import replace
 
@@ -16,7 +16,10 @@ LATER_STAGES = Cause("LaterStages")
 
 
 def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Name a nearest domain that has a node for the gang: where none has capacity, the engine names the first."""
+    """Replace a rejection's `nearest` domain with a usable one if it has no node that suits the gang.
+
+    When no domain has capacity, the engine just names the first.
+    """
     tree = probe.fleet.tree
     named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
     if not named:
@@ -30,7 +33,7 @@ def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Sum the gang's pods with those that follow them: the engine sums no role with followers."""
+    """Try to prove a shortage by summing the gang's pods and their followers. The engine skips roles with followers."""
     if not any(role.followers for role in probe.gang.roles):
         return refusal
     summed = probe.refuse(
@@ -42,7 +45,7 @@ def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def on_usable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Sum the roles over the nodes that they may use: the engine sums over all."""
+    """Try to prove a shortage by summing capacity over only the nodes that the roles may use. The engine sums all nodes."""
     summed = probe.short(probe.asked)
     if summed is None and alternatives.exist(probe.asked):
         summed = probe.short(next(alternatives.alike(probe.asked)).gang)
@@ -54,14 +57,14 @@ def on_usable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def with_any_alternative(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Count the GPUs that a gang lacks whichever alternatives its pods get: the engine counts for one combination."""
+    """Recompute the GPU shortage so that it holds for any request alternatives. The engine counts one combination."""
     summed = probe.short(probe.asked) if probe.gang.size > 1 and alternatives.exist(probe.gang) else None
     alike = summed and (summed.reason, summed.level) == (refusal.reason, refusal.level)
     return refusal.lacking_as(summed) if summed and alike else refusal
 
 
 def beside_devices(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add what the nearest domain lacks, if that is not devices: everybody looks at those."""
+    """Add to a rejection the other resources, such as CPU, that the nearest domain lacks although it has enough devices."""
     tree, asked = probe.fleet.tree, probe.asked
     nearest = trees.vertices(tree).get(refusal.nearest)
     if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.exist(asked):
@@ -74,7 +77,7 @@ def beside_devices(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add the other resources whose lack alone keeps pods off enough nodes: the engine names one."""
+    """Add to a rejection every other resource whose shortage alone would block the gang. The engine names only one."""
     asked, of_gpus = probe.asked, short_resources.DEVICES
     if alternatives.exist(asked) or refusal.level:
         return refusal
@@ -92,7 +95,7 @@ def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def beside_quota(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Add to a lack of quota that too few nodes are open to the gang as well. Its quota then goes to later gangs."""
+    """Extend a quota rejection if the gang also has too few usable nodes. No quota is reserved for such a gang."""
     if refusal.permanent or alternatives.exist(probe.asked):
         return refusal
     answer = probe.refuse(probe.asked, probe.idle)
@@ -102,5 +105,5 @@ def beside_quota(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def _proven(refusal: Rejection, proof: Rejection) -> Rejection:
-    """Return a proof in place of a search that was given up, with what else was known."""
+    """Replace an inconclusive rejection with the proven shortage `proof`, keeping its other causes."""
     return replace(proof, causes=refusal.replacing(causes.UNPROVEN, *proof.causes).causes)

@@ -1,4 +1,4 @@
-"""Restates a refusal by the rules that the user wrote: the engine is given others that stand for them."""
+"""Restates a rejection in terms of the constraints that the user wrote, instead of their internal equivalents."""
 
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ from scheduler.snapshot import admissions
 
 
 def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Report selectors or taints where pods may use no node of their assigned domain, however empty it is."""
+    """Report node selectors or taints as the reason if they rule out every node of a domain that pods are assigned to."""
     gang, fleet = probe.gang, probe.fleet
     if refusal.reason is Reason.NO_SUCH_NODE and any(role.request.nodes.terms == ((),) for role in gang.roles):
         return replace(refusal, causes=(Cause("EmptyTerm"),))
@@ -29,14 +29,14 @@ def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Report leaders with their followers as lacking domains: nobody wrote their segments or their spread."""
+    """Restate an internal segment or spread rejection as a lack of domains for leader pods and their followers."""
     gang, named = probe.gang, refusal.fact("Role", "role")
     role = next((role for role in gang.roles if len(gang.roles) == 1 or role.name == named), None)
     if role is None or role.followers is None or not role.followers.level:
         return refusal
     level, size = role.followers.level, role.followers.count + 1
     if refusal.reason is Reason.SPREAD and (role.count == 1 or any(cap[0] != level for cap in role.request.caps)):
-        return refusal  # the pods have a rule of their own
+        return refusal  # The user wrote this spread rule.
     refusal = replace(refusal, reason=Reason.DOMAIN).preceded_by(
         Cause.of("Leaders", count=role.count, level=level, size=size)
     )
@@ -52,14 +52,14 @@ def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def of_spread_level(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Don't suggest that a gang has to fit into one of the domains over which it is spread."""
+    """Move a spread rejection's level into a cause, so that the message does not imply the gang needs a single domain."""
     if refusal.nearest or refusal.level in ("", probe.gang.constraint.required):
         return refusal
     return replace(refusal, level="").preceded_by(Cause.of("AtLevel", level=refusal.level))
 
 
 def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Don't suggest that a whole gang has to fit into the domain that only a segment needs."""
+    """Add a cause stating that only one segment, and not the whole gang, has to fit in a domain of the rejection's level."""
     gang, level = probe.gang, refusal.level
     segments = (role.segment for role in gang.roles if role.segment and role.segment.size < gang.size)
     sizes = {segment.size for segment in segments if segment.level == level}
@@ -69,7 +69,10 @@ def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def of_skew(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Give no number of pods where a topology spread binds: the engine counts equal parts, not the skew."""
+    """Omit the nearest domain and its pod count from a rejection under topology spread.
+
+    That count would mislead, because the engine assumes equal shares and ignores the allowed skew.
+    """
     gang = probe.gang
     rule = next((rule for rule in gang.balances if rule.skew and not (rule.soft or rule.most)), None)
     if rule is None or refusal.resource != "pods" or gang.size < 2:

@@ -15,18 +15,18 @@ from scheduler.snapshot import admissions, snapshots, topologies, trees
 
 @dataclass(frozen=True, slots=True)
 class Circumstances:
-    """What the choice depends on beside the cluster.
+    """The inputs, other than the snapshot, for choosing an advance reservation's nodes.
 
     Attributes
     ----------
     taken : mapping of node to str
-        Nodes that conflicting reservations have, with their names.
+        The nodes of conflicting reservations, each with the reservation's name.
     own : set of str
-        Nodes that it has already. They are chosen first.
-    busy : mapping of node row to int
-        1 where a gang would have to be evicted at the start, 2 where GPUs would stay in use. They are chosen last.
+        The nodes that the reservation already has. They are chosen first.
+    busy : mapping of node index to int
+        Nodes to choose last: 1 if a gang would be evicted at the start, 2 if the GPUs would stay in use.
     started : bool
-        Whether it is in use. It then stays in its domain, and takes no busy node: that would evict without notice.
+        Whether it is active. It then stays in its domain and takes no busy node, which would evict without notice.
     """
 
     taken: Mapping[str, str]
@@ -36,7 +36,7 @@ class Circumstances:
 
 
 def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circumstances) -> tuple[str, ...] | Cause:
-    """Return the names of the nodes, sorted, or the cause of a refusal."""
+    """Choose the nodes of an advance reservation; return their sorted names, or the cause why it cannot be booked."""
     fleet = snapshot.topology
     found = {name: _domains_called(name, fleet) for name in wanted.domains}
     for name, paths in found.items():
@@ -56,7 +56,7 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
 
     def is_usable(row: int) -> bool:
         if fleet.nodes[row].name in given.own:
-            return bool(snapshot.up[row]) or not wanted.tenant  # maintenance cordons and reboots its nodes
+            return bool(snapshot.up[row]) or not wanted.tenant  # Maintenance cordons and reboots its own nodes.
         return bool(snapshot.up[row]) and not (given.started and row in given.busy)
 
     domains = _by_domain(wanted, fleet, {row: count for row, count in free.items() if is_usable(row)})
@@ -73,7 +73,7 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
     for rows in (rows for rows in domains if total(rows) >= wanted.gpus):
         ranked = sorted(rows, key=cost)
         chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), wanted.gpus)) + 1]
-        choices.append((sum(map(cost, chosen)), total(rows), chosen))  # of equal ones the tightest domain
+        choices.append((sum(map(cost, chosen)), total(rows), chosen))  # At equal cost, the smallest domain wins.
     if choices:
         return _names(fleet, min(choices)[-1])
     most = max(map(total, domains), default=0)
@@ -83,13 +83,13 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
 
 
 def _domains_called(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
-    """Return the domain with a name, else those whose paths end with it."""
+    """Return the domain with exactly this name, or else all domains whose path ends with it."""
     known = trees.vertices(fleet.tree)
     return (name,) if name in known else tuple(path for path in known if path.endswith(f"/{name}"))
 
 
 def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]) -> dict[int, int]:
-    """Return the rows of the nodes that a reservation selects, each with its GPUs that count."""
+    """Map the index of each node that a reservation selects to its number of GPUs of the requested model."""
     mask = admissions.admitted(fleet, node_admission.Admission(wanted.selector)).selected
     if wanted.domains:
         inside = np.zeros_like(mask)

@@ -17,11 +17,14 @@ from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause
 
 LASTING = ("NotPreemptible", "DisruptionBudget")
-"""The codes of `protection` that do not end by themselves."""
+"""The results of `protection` that do not expire with time."""
 
 
 def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float) -> None:
-    """Follow the reservations that exist now; `epoch_s` as in `events.CalendarChanged`."""
+    """Replace the calendar's advance reservations with `wanted` and book them, starting from their existing bookings.
+
+    `epoch_s` is the Unix time at machine time 0.
+    """
     before = state.calendar.entries
     entries = {
         each.name: Entry(each, before[each.name].booking if each.name in before else each.recorded) for each in wanted
@@ -31,12 +34,14 @@ def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, 
 
 
 def review(state: machine_state.MachineState, restored: Collection[str] = ()) -> None:
-    """Book each reservation anew, in order. One that can't be keeps what it has, so no other one takes its nodes.
+    """Choose the nodes of every advance reservation again. One that cannot be booked keeps its previous nodes.
 
-    A new leader books the `restored` ones before it knows what runs, so no node counts as idle for them.
+    A new leader books the `restored` reservations before it has adopted the running gangs, so no node counts as idle
+    for them.
     """
     calendar, entries = state.calendar, dict(state.calendar.entries)
-    for name in sorted(entries, key=lambda name: entries[name].booking is None):  # those that have nodes may free some
+    # Booked reservations go first, because they may free nodes.
+    for name in sorted(entries, key=lambda name: entries[name].booking is None):
         others = [each for each in entries.values() if each is not entries[name]]
         entries[name] = _booked(state, entries[name], others, restored=name in restored)
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
@@ -46,13 +51,13 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
 
 
 def use_idle_nodes(state: machine_state.MachineState) -> None:
-    """Let reservations that lack nodes after their start have those that became idle, before any gang does."""
+    """Rebook active reservations that are short of nodes, so that they get newly idle nodes before any gang does."""
     if any(each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values()):
         review(state)
 
 
 def try_out(state: machine_state.MachineState, wanted: AdvanceReservation, epoch_s: float) -> Entry:
-    """Return what would become of a new or edited reservation now; changes nothing."""
+    """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
     state, others = copy.copy(state), dict(state.calendar.entries)
     state.calendar = replace(state.calendar, epoch_s=epoch_s)
     before = others.pop(wanted.name, None)
@@ -72,7 +77,8 @@ def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry]
     started = had is not None and max(had.start, wanted.start) <= today < had.end
     given = calendar_nodes.Circumstances(taken, frozenset(had.nodes if had else ()), {}, started)
     nodes = calendar_nodes.choose(wanted, state.snapshot, given)
-    if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):  # else no gang need be read
+    # Only scan the running gangs if new nodes are needed.
+    if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):
         busy = dict.fromkeys(state.scoring.topology.row.values(), 1) if restored and had else _busy(state, wanted)
         nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=busy))
     if isinstance(nodes, Cause):
@@ -81,12 +87,12 @@ def _booked(state: machine_state.MachineState, entry: Entry, others: list[Entry]
 
 
 def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool:
-    """Return whether two can't share a node. Maintenance windows can."""
+    """Return whether two reservations overlap in the future and cannot share nodes. Two maintenance windows can."""
     return bool(wanted.tenant or other.tenant) and max(wanted.start, other.start, today) < min(wanted.end, other.end)
 
 
 def _busy(state: machine_state.MachineState, wanted: AdvanceReservation) -> dict[int, int]:
-    """Return `Circumstances.busy`."""
+    """Return the nodes that others will still use when a reservation starts: 1 if they can be evicted, 2 if not."""
     start, busy = wanted.start - state.calendar.epoch_s, dict[int, int]()
     for holding in state.held:
         if wanted.tenant not in state.lineage(holding.gang.tenant) and not _ends_by(state, holding, start, state.now):
@@ -111,7 +117,7 @@ def _reservation(state: machine_state.MachineState, entry: Entry, booking: Booki
 
 
 def intruders(state: machine_state.MachineState, reserved: Reservation) -> Iterator[holdings.Holding]:
-    """Yield the gangs on the nodes of a reservation that is not for them, oldest start first."""
+    """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
     rows = state.scoring.topology.row
     there = {each for node in reserved.nodes if node in rows for each in state.held.on_node(rows[node])}
     for holding in sorted(there, key=lambda each: (each.decision, each.gang.name)):
@@ -131,7 +137,7 @@ def protection(state: machine_state.MachineState, holding: holdings.Holding) -> 
 
 
 def staying(state: machine_state.MachineState, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
-    """Yield the gangs that block a reservation, or will at its start, each with its `protection`."""
+    """Yield the name and `protection` code of each unevictable gang that blocks a reservation now or at its start."""
     for holding in intruders(state, reserved):
         why = protection(state, holding)
         lasts = why in LASTING and not _ends_by(state, holding, reserved.needed_at, now)
@@ -140,14 +146,14 @@ def staying(state: machine_state.MachineState, reserved: Reservation, now: float
 
 
 def in_use(state: machine_state.MachineState, nodes: Iterable[str]) -> list[str]:
-    """Return those of some nodes that have a gang, or whose GPUs are used by pods that terminate or are of no gang."""
+    """Return the `nodes` that run a gang, or whose GPUs are used by terminating or foreign pods."""
     rows = state.scoring.topology.row
     there = (node for node in nodes if node in rows)
     return [node for node in there if state.held.on_node(rows[node]) or state.foreign.gpus_on(node, in_use=True)]
 
 
 def enforce(state: machine_state.MachineState, now: float) -> bool:
-    """Evict the gangs on the nodes of reservations that have started; return whether there were any."""
+    """Evict unprotected gangs of other tenants from active advance reservations; return whether any were evicted."""
     booked, evicted = state.reservations.of(Purpose.CALENDAR).values(), False
     for reserved in (each for each in booked if each.needed_at <= now):
         for holding in intruders(state, reserved):
@@ -160,9 +166,9 @@ def enforce(state: machine_state.MachineState, now: float) -> bool:
 
 
 def check_again(state: machine_state.MachineState) -> None:
-    """Have the next tick look for gangs to evict, if a reservation has started.
+    """If an advance reservation is active, make the next tick check its nodes for gangs to evict.
 
-    Not at once: a new leader learns of a gang's disruption budgets only after it has adopted the gang.
+    The check is deferred because a new leader learns a gang's disruption budgets only after adopting it.
     """
     if any(each.needed_at <= state.now for each in state.reservations.of(Purpose.CALENDAR).values()):
         state.calendar = replace(state.calendar, check_at=state.now)

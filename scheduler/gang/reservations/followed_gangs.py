@@ -1,7 +1,7 @@
-"""Leaders whose followers are made only when they have nodes: their domains have to have capacity for the followers too.
+"""Places leader pods whose follower pods are created only after the leaders have nodes.
 
-Such a gang is placed as if the followers were there. Only the leaders take their devices; the followers come as a gang of
-their own, bound to the domain of their leader.
+A leader's domain needs capacity for its followers, so the gang is placed as if they existed. Only the leaders get
+devices. The followers arrive later as a separate gang that is pinned to their leader's domain.
 """
 
 from collections import Counter
@@ -17,12 +17,12 @@ from scheduler.snapshot import snapshots, topologies, trees
 
 
 def with_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return a gang with the followers of its pods, each beside its leader; the gang itself where it has none."""
+    """Return `gang` extended by all its future follower pods. An elastic gang is returned unchanged."""
     return gang if gang.minimum < gang.size else _with_later(beside_leaders(gang, fleet), fleet)
 
 
 def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return a gang with those followers that have to be in the domains of their leaders."""
+    """Return `gang` extended by only the future follower pods that must share a domain with their leader."""
     if gang.minimum < gang.size or not any(_follows(role, fleet.tree) for role in gang.roles):
         return gang
     if any(role.followers and role.followers.asks for role in gang.roles):
@@ -31,7 +31,7 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def never(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
-    """Return the permanent refusal of leaders of several roles whose nodes are too few for them and their followers."""
+    """Return a permanent rejection if a multi-role gang and its followers can never fit on their nodes, else None."""
     whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
     refused = None if whole is gang else role_pools.never(fleet, whole)
     return refused and refused.preceded_by(Cause("Followers"))
@@ -45,16 +45,11 @@ def bound(
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> gangs.Gang | reasons.Rejection:
-    """Return a gang with each leader bound to a domain that has capacity for its followers too; others as they are.
+    """Pin each leader pod to a domain with capacity for its followers, or return a rejection if there is none.
 
-    Parameters
-    ----------
-    free : Snapshot
-        What nobody has, and what the followers of the gang have.
-    kept : Mapping
-        Grants of the leaders that stay, by rank.
-    before : sequence of Grant
-        What all leaders had. New ones go to the domains of their predecessors where that is possible.
+    `free` must count the devices of existing followers as free. `kept` has the grants of the running leaders. `before`
+    has the previous grants of all leaders, whose domains the replacements reuse if possible. A gang without followers
+    is returned unchanged.
     """
     fleet = score.topology
     new = [rank for rank in range(gang.size) if rank not in kept]
@@ -74,7 +69,7 @@ def bound(
 def _part(
     gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], tree: trees.CompiledTree
 ) -> gangs.Gang:
-    """Return a gang with some of its pods, whose leaders keep off the domains of the others."""
+    """Return a gang of only the leaders in `ranks`, excluded from the domains of the leaders in `others`."""
     counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
     roles = tuple(replace(role, count=counts[role.name], places=()) for role in gang.roles if counts[role.name])
     part = replace(gang, roles=roles, min_member=0) if others else gang
@@ -85,7 +80,7 @@ def _part(
 
 
 def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], tree: trees.CompiledTree) -> gangs.Gang:
-    """Return a gang whose leaders go to the domains that some grants are in, one for each of its pods."""
+    """Return `gang` with each leader pod pinned to the follower-level domain that contains its grant."""
     roles, first = [], 0
     for role in gang.roles:
         own = grants[first : first + role.count]
@@ -98,15 +93,15 @@ def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], tree: trees.C
 
 
 def _domain(role: gangs.Role, leader: snapshots.Grant, tree: trees.CompiledTree) -> int:
-    """Return the domain to which the followers of a leader have to go, -1 for none."""
+    """Return the domain in which a leader's followers must run, or -1 if they are unconstrained."""
     level = tree.level_index(role.followers.level) if role.followers is not None else None
     return -1 if level is None else int(tree.ancestor[level][leader.node])
 
 
 def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return a single leader with followers that ask for something else, as a role behind it in its domain.
+    """Extend a single-leader gang by a role for followers whose request differs from the leader's, in the same domain.
 
-    Without them if the fleet could never hold them: what they ask for is only foreseen, and their pods may differ.
+    They are left out if the cluster could never hold them, because their request is only a prediction.
     """
     [leader] = gang.roles
     followers = leader.followers
@@ -122,14 +117,14 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return a gang with the followers that may go anywhere, as roles behind its own; without them if the fleet is too small."""
+    """Extend a gang by roles for the followers that may run anywhere, unless the cluster could never hold them."""
     later = tuple(
         gangs.Role(f"after {role.name}", role.followers.count, role.request)
         for role in gang.roles
         if role.followers is not None and not role.followers.level
     )
     if not later or gang.constraint.required or gang.within or gang.balances or gang.roles_apart:
-        return gang  # these rules would bind the followers too
+        return gang  # These rules would constrain the followers too.
     whole = replace(gang, roles=gang.roles + later, min_member=0)
     return gang if refusals.never(fleet, whole) else whole
 
@@ -137,7 +132,7 @@ def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 def leaders(
     gang: gangs.Gang, answer: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> placements.Placement:
-    """Return the part of a placement that is for the gang itself, and not for followers."""
+    """Remove the follower pods from a placement, leaving the placement of `gang` itself."""
     if len(answer.grants) <= gang.size:
         return replace(answer, gang=gang)
     grants, left = [], list(answer.grants)
@@ -159,7 +154,7 @@ def leaders(
 
 
 def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
-    """Return for each pod of a gang with its followers the rank that it has without them, -1 for a follower."""
+    """For each pod of `whole`, the gang including followers, return its rank in `gang`, or -1 for a follower."""
     ranks: list[int] = []
     for role, larger in zip(gang.roles, whole.roles, strict=False):
         first, size = sum(rank >= 0 for rank in ranks), larger.count // role.count
@@ -174,7 +169,10 @@ def seated(
     held: Sequence[snapshots.Grant],
     tree: trees.CompiledTree,
 ) -> dict[int, snapshots.Grant]:
-    """Return what the pods of a gang with its followers have, by rank: followers what they hold beside their leaders."""
+    """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
+
+    Leaders get their `grants`. Followers get grants from `held` that lie in their leader's domain.
+    """
     seats, left, domain = {}, list(held), -1
     roles = [role for _, role, _ in gang.ranks()]
     for rank, leader in enumerate(stays(gang, whole)):
@@ -195,7 +193,7 @@ def _follows(role: gangs.Role, tree: trees.CompiledTree) -> bool:
 
 
 def _whole(role: gangs.Role) -> gangs.Role:
-    """Return a role with its followers, in whole groups that have a domain each."""
+    """Return a leader role enlarged by its followers, with each leader's group as a segment in its own domain."""
     assert role.followers is not None
     level, size = role.followers.level, role.followers.count + 1
     caps = tuple(cap for cap in role.request.caps if cap[0] != level)

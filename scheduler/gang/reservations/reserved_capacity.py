@@ -1,6 +1,6 @@
-"""Reservations of nodes and quota, and the rules that say which gangs they exclude.
+"""Reservations of nodes and quota, and the rules for which gangs they exclude.
 
-A reservation holds no device. The other modules of this package decide when one is made.
+A reservation allocates no devices. The other modules of this package decide when to create one.
 """
 
 import enum
@@ -15,7 +15,7 @@ from scheduler.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.model.causes import Cause
 
 NAMED = 4
-"""Nodes that a message names; the others are counted."""
+"""The maximum number of nodes that a message lists by name."""
 
 AHEAD_OF_ALL: queues.Key = -(1 << 63), -math.inf, 0
 
@@ -24,14 +24,18 @@ class Purpose(enum.StrEnum):
     """Why capacity is reserved. An owner has at most one reservation for each purpose."""
 
     STARVING = enum.auto()  # nodes for the first gang that is past its starvation deadline
-    QUOTA = enum.auto()  # quota for such gangs
-    MISSING_PODS = enum.auto()  # nodes for the pods that a running gang asked for and did not get
+    QUOTA = enum.auto()  # quota for gangs that are past their starvation deadline
+    MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang
     FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
     CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
 
 
 class Policy(NamedTuple):
-    """Whether a gang (the second argument) may use an owner's reservation, and whether elastic gangs may not grow into it."""
+    """The rules for one kind of reservation.
+
+    `is_for(owner, gang)` returns whether `gang` may use it. `stops_growth` is whether it also excludes the additional
+    pods of running elastic gangs.
+    """
 
     is_for: Callable[[gangs.Gang, gangs.Gang], bool]
     stops_growth: bool
@@ -48,30 +52,30 @@ POLICIES = {
 
 @dataclass(frozen=True, slots=True)
 class Reservation:
-    """Nodes or quota that gangs behind a place in the queue may not use.
+    """Nodes or quota that are set aside for one gang, and denied to gangs behind a position in the queue.
 
     Attributes
     ----------
     owner : Gang
-        With all the pods that it asks for.
+        The gang that it is for, with all requested pods.
     key : Key
-        That place: the owner's own, or `ahead_of_equals`.
+        That queue position: the owner's own, or `ahead_of_equals`.
     nodes : frozenset of str
         Empty while the pods fit nowhere.
     quota : int or None
-        GPU milli of the owner's tenant.
+        The reserved quota of the owner's tenant, in milli-GPUs.
     borrows : bool
-        Whether that exceeds the tenant's nominal quota, so that it matters what other tenants take.
+        Whether `quota` exceeds the tenant's nominal quota, so that other tenants' usage matters too.
     needed_at : float
-        When the owner is expected to start. Gangs that end earlier may backfill.
+        When the owner is expected to start. Gangs that finish earlier may backfill.
     until : float
         When the reservation expires.
     stays : tuple of int
-        For missing pods: as in `events.GangChanged`.
+        For `MISSING_PODS`, as in `events.GangChanged`.
     pods : int
-        For followers: how many are still to come.
+        For `FOLLOWERS`, the number of pods that are still expected.
     drain_s : float
-        For the calendar: as in `AdvanceReservation`.
+        For `CALENDAR`, as in `AdvanceReservation`.
     """
 
     purpose: Purpose
@@ -88,27 +92,27 @@ class Reservation:
 
     @property
     def cause(self) -> Cause:
-        """Return its nodes as part of its owner's refusal."""
+        """The cause that lists the reserved nodes in the owner's wait reason."""
         return Cause.of("NodesReserved", nodes=tuple(sorted(self.nodes)))
 
     def is_for(self, gang: gangs.Gang) -> bool:
-        """Return whether it is reserved for a gang."""
+        """Return whether this reservation is held for `gang`, so that the gang may use it."""
         return POLICIES[self.purpose].is_for(self.owner, gang)
 
     def concerns(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang draws on the same quota."""
+        """Return whether `gang` competes for the reserved quota: it has the owner's tenant, or the owner has to borrow."""
         return self.borrows or gang.tenant == self.owner.tenant
 
     def excludes(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
-        """Return whether it applies to a waiting gang, by its place in the queue and its `Shape.lasts_s`."""
-        # Rounded, because the microseconds between events must not decide.
+        """Return whether a waiting gang is denied this reservation: it is further back in the queue and cannot backfill."""
+        # Round, so that the microseconds between events do not affect the decision.
         backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3)
         return key > self.key and not backfills and not self.is_for(gang)
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """An advance reservation in the calendar. With a `refusal`, the `booking` is what it had before."""
+    """An advance reservation and its booked nodes. If `refusal` is set, `booking` is the last successful one."""
 
     wanted: AdvanceReservation
     booking: Booking | None = None
@@ -117,14 +121,9 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """All advance reservations by name, the oldest first.
+    """All advance reservations by name, oldest first.
 
-    Attributes
-    ----------
-    epoch_s : float
-        Seconds since 1970 when the machine's time was 0.
-    check_at : float
-        When gangs may have to be evicted for one of them.
+    `epoch_s` is the Unix time at machine time 0. `check_at` is the next time at which gangs may have to be evicted.
     """
 
     entries: Mapping[str, Entry] = field(default_factory=dict)
@@ -133,13 +132,13 @@ class Calendar:
 
 
 def ahead_of_equals(gang: gangs.Gang) -> queues.Key:
-    """Return the place before all waiting gangs of a gang's priority."""
+    """Return a queue key that sorts before all waiting gangs of this gang's priority."""
     return -gang.priority, -math.inf, 0
 
 
 @dataclass(slots=True)
 class Reservations:
-    """All reservations of a machine."""
+    """All node and quota reservations of a decision machine, by purpose and owner."""
 
     _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
     _quotas: tuple[dict[str, list[Reservation]], int] | None = field(default=None, compare=False, init=False)
@@ -151,7 +150,6 @@ class Reservations:
         return any(self._by_purpose.values())
 
     def copy(self) -> "Reservations":
-        """Return an independent collection."""
         return Reservations({purpose: dict(by_owner) for purpose, by_owner in self._by_purpose.items()})
 
     def of(self, purpose: Purpose) -> Mapping[str, Reservation]:
@@ -160,7 +158,7 @@ class Reservations:
 
     @property
     def starving(self) -> Reservation | None:
-        """Return the nodes that are reserved for a starving gang; only one gang has any at a time."""
+        """The node reservation of the starving gang, or None. There is at most one at a time."""
         by_owner = self._by_purpose[Purpose.STARVING]
         return next(iter(by_owner.values())) if by_owner else None
 
@@ -184,7 +182,7 @@ class Reservations:
             self._quotas = None
 
     def _quota_rivals(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
-        """Return the reservations of quota that a gang may use up: its own tenant's, and those below a limit that is near."""
+        """Return the quota reservations that a gang competes with: its tenant's, and those under a nearly full ancestor."""
         every = self._by_purpose[Purpose.QUOTA].values()
         if not every:
             return ()
@@ -205,7 +203,7 @@ class Reservations:
         return bool(expired)
 
     def has_opened(self, before: "Reservations") -> bool:
-        """Return whether a running gang may get more than before: nodes for its missing pods, or what stopped its growth."""
+        """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
         short = before.of(Purpose.MISSING_PODS)
         if before.of(Purpose.CALENDAR) != self.of(Purpose.CALENDAR):
             return True
@@ -218,7 +216,7 @@ class Reservations:
             return True
         return not before.of(Purpose.QUOTA).keys() <= self.of(Purpose.QUOTA).keys()
 
-    # What is unavailable to a gang.
+    # The reservations that exclude a gang.
 
     def nodes_against(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> list[Reservation]:
         """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
@@ -237,14 +235,10 @@ class Reservations:
         return found
 
     def calendar_against(self, tenants: Collection[str], run_s: float, left_s: float, now: float) -> list[Reservation]:
-        """Return the advance reservations that exclude a gang, whatever its place in the queue.
+        """Return the advance reservations that exclude a gang, regardless of its queue position.
 
-        Parameters
-        ----------
-        tenants : collection of str
-            The gang's, and those above it.
-        run_s, left_s : float
-            In how long it is expected to end, and reaches its time limit; infinite where nothing tells.
+        `tenants` are the gang's tenant and its ancestors. `run_s` is its expected remaining run time and `left_s` the
+        time until its time limit, each infinite if unknown.
         """
 
         def excludes(each: Reservation) -> bool:
@@ -265,11 +259,11 @@ class Reservations:
         return None
 
     def may_favour(self, key: queues.Key) -> bool:
-        """Return whether a gang with a place in the queue may get nodes that other gangs of its shape were refused."""
+        """Return whether a gang at queue position `key` might use reserved nodes that identical gangs were denied."""
         by_place = (each for each in self if each.purpose is not Purpose.CALENDAR)
         return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in by_place)
 
     def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
-        """Return the reservations that exclude more pods of a running gang above its minimum."""
+        """Return the reservations that a running gang, expected to finish at `ends_at`, may not use for optional pods."""
         ahead = (each for each in self if POLICIES[each.purpose].stops_growth and each.key[0] <= -gang.priority)
         return [each for each in ahead if ends_at > each.needed_at]

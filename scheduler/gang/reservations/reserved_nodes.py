@@ -1,8 +1,8 @@
 """Reserves nodes for the first gang that is past its starvation deadline and lacks capacity.
 
-In mode ``quick`` these are the nodes on which it can start first, and gangs that end before then may backfill. The other modes
-know no run times, and choose the nodes with the fewest GPUs in use. A gang that is past its deadline against lower
-priorities only gets nodes while such a gang waits, and they stay open to its equals.
+Mode ``quick`` reserves the nodes on which the gang can start soonest, and gangs that finish before then may backfill.
+The other modes have no run times, and choose the nodes with the fewest GPUs in use. A gang that is only past its
+`priority_deadline` gets nodes while a lower-priority gang waits, and gangs of equal priority may still use them.
 """
 
 import bisect
@@ -22,17 +22,17 @@ from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import bulk, snapshots
 
 End = tuple[float, Sequence[snapshots.Grant]]
-"""When a running gang is expected to end, and what it holds."""
+"""A running gang's expected end time and its grants."""
 
 REST_S = 60.0
 """Pause before the next search for a gang that would not fit even after all others have ended."""
 
 TRIALS = 200
-"""Feasibility checks in one search for nodes."""
+"""The maximum number of fit checks in one search for nodes."""
 
 
 def update(state: machine_state.MachineState, now: float) -> None:
-    """Choose the gang and its nodes again, unless the reservation is current."""
+    """Reserve nodes for the first starving gang, unless the existing reservation is still valid."""
     if is_current(state, now):
         return
     release(state)
@@ -45,14 +45,14 @@ def update(state: machine_state.MachineState, now: float) -> None:
 
 
 def release(state: machine_state.MachineState) -> None:
-    """End the reservation, if there is one."""
+    """Cancel the starving gang's node reservation, if there is one, and let blocked gangs retry."""
     if state.reservations.starving is not None:
         state.reservations.reset(Purpose.STARVING)
-        state.queue.unblock(state.snapshot.free_gpus)  # others may have been refused only because of it
+        state.queue.unblock(state.snapshot.free_gpus)  # Gangs may have been rejected only because of it.
 
 
 def is_current(state: machine_state.MachineState, now: float) -> bool:
-    """Return whether the reservation can stay as it is, or none is needed."""
+    """Return whether the starving gang's node reservation, or the absence of one, is still correct."""
     reserved = state.reservations.starving
     if reserved is None:
         return next(_starving(state, now), None) is None
@@ -66,7 +66,7 @@ def is_current(state: machine_state.MachineState, now: float) -> bool:
 
 
 def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.Waiting]:
-    """Yield the gangs that are past their starvation deadline and lack capacity, in turn."""
+    """Yield the gangs that are past their starvation deadline and lack capacity, in scheduling order."""
     quick, patience_s = state.config.mode == "quick", state.config.patience_s
     entries = _past_deadline(state.queue, now) if quick else state.queue.in_order()
     booked_out: dict[queues.Shape, bool] = {}
@@ -79,13 +79,16 @@ def _starving(state: machine_state.MachineState, now: float) -> Iterator[queues.
 
 
 def _past_deadline(queue: queues.Queue, now: float) -> Iterable[queues.Waiting]:
-    """Return the gangs past either deadline by priority; among equals, those last that only lower priorities may not overtake."""
+    """Return the gangs past either starvation deadline, by priority. Those only past `priority_deadline` come last in each."""
     both = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
     return heapq.merge(*both, key=lambda entry: entry.key[0])
 
 
 def _waits_for_calendar(state: machine_state.MachineState, gang: gangs.Gang) -> bool:
-    """Return whether a gang can't start before an advance reservation ends. Others must not starve behind it meanwhile."""
+    """Return whether advance reservations leave too few nodes for a gang, even in an otherwise empty cluster.
+
+    Such a gang gets no nodes reserved, so that others do not starve behind it.
+    """
     nodes = {node for each in state.calendar_against(gang) for node in each.nodes}
     if not nodes:
         return False
@@ -94,15 +97,15 @@ def _waits_for_calendar(state: machine_state.MachineState, gang: gangs.Gang) -> 
 
 
 def lacks_capacity(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
-    """Return whether a gang has quota, and did not fit."""
+    """Return whether a waiting gang is within quota but failed its last placement attempt."""
     return entry.shape.refusal is not None and state.quota_allows(entry)
 
 
 def in_vain(state: machine_state.MachineState) -> bool:
-    """Return whether the owner can no longer start on the reserved nodes.
+    """Return whether the starving gang's reserved nodes can no longer let it start.
 
-    One of them is down or in an advance reservation, or all are empty and the gang was refused even so: a device failed,
-    or other pods are there.
+    Either one of them is down or in an advance reservation, or no gang runs on them and it still does not fit, because
+    of a failed device or foreign pods.
     """
     reserved, fleet = state.reservations.starving, state.scoring.topology
     if reserved is None or not reserved.nodes:
@@ -119,20 +122,21 @@ def in_vain(state: machine_state.MachineState) -> bool:
 
 
 def _whole(state: machine_state.MachineState, entry: queues.Waiting) -> gangs.Gang:
-    """Return the pods for which nodes are reserved: leaders do not start without capacity for their followers."""
+    """Return the gang to reserve nodes for: trimmed to its quota, and including the followers that its leaders need."""
     asked = state.asked(state.ledger.startable(entry.gang))
     whole = entry.gang.minimum == entry.gang.size
     return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
 
 
 def _choose(state: machine_state.MachineState, gang: gangs.Gang, now: float) -> tuple[frozenset[str], float]:
-    """Return the nodes for a gang, and their `Reservation.needed_at`."""
+    """Choose the nodes to reserve for a starving gang; return them with its expected start, or -inf outside ``quick``."""
     if state.config.mode == "quick":
         ends = [(state.expected_end(holding), holding.placement.grants) for holding in state.held]
         for other, grants in state.hidden_grants():
             ends.append((now + state.left_s(other, now - state.hidden_as[other.name][1]), grants))
         return earliest(state.search, gang, ends, now)
-    # The nodes of terminating pods are free first, and would go to later gangs. Hidden holders end with their gangs.
+    # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden gang
+    # only go when that gang does.
     hidden = {holder for holders, _ in state.hidden_as.values() for holder in holders}
     search = state.search.on(state.open_soon(gang, but=hidden)) if state.foreign.ending else state.search
     running = [(holding.gang, holding.placement.grants) for holding in state.held]
@@ -142,14 +146,14 @@ def _choose(state: machine_state.MachineState, gang: gangs.Gang, now: float) -> 
 def earliest(
     search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
 ) -> tuple[frozenset[str], float]:
-    """Return the nodes on which a gang can start first, and when; without any, when to search again."""
+    """Return the nodes on which a gang can start soonest, and that time; or no nodes and the time to search again."""
 
     def place(time: float) -> label_values.Answer:
         free = search.snapshot.copy()
         bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
         return separate_roles.place_later(search.on(free), gang)
 
-    if gang.label_rules or gang.roles_apart:  # the engine does not know the rules among a gang's pods
+    if gang.label_rules or gang.roles_apart:  # The engine ignores the rules among a gang's pods.
         times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
         first = bisect.bisect(times[:-1], False, key=lambda time: isinstance(place(time), placements.Placement))
         time = times[first]
@@ -164,8 +168,11 @@ def earliest(
 def least_used(
     search: searches.Search, gang: gangs.Gang, running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]
 ) -> frozenset[str]:
-    """Return the nodes for a gang on which the fewest GPUs have to become free; none if it waits for a node or foreign pods."""
-    lower = gang.priority - 1  # so that the search may remove every gang
+    """Return the nodes on which a gang would fit after the fewest running GPUs are freed.
+
+    The result is empty if the gang would not fit even without any running gang.
+    """
+    lower = gang.priority - 1  # This makes every running gang a possible victim.
     victims = [
         victim_search.Running(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
         for other, grants in running

@@ -22,9 +22,9 @@ def update(state: machine_state.MachineState) -> None:
 
 
 def needed(state: machine_state.MachineState) -> dict[str, Reservation]:
-    """Return the reservations of quota that are needed now, by owner.
+    """Compute the quota reservations for gangs past their starvation deadline, by gang name.
 
-    For each tenant: for the first gang that its quota holds back, and for the first one before it that only lacks capacity.
+    Each tenant gets at most two: for its first quota-blocked gang, and for the first earlier one that lacks capacity.
     """
     tree, fifo = state.ledger.tree, state.config.mode == "fifo"
     if not state.ledger.quotas or not (tree.limited or fifo):
@@ -49,7 +49,11 @@ def is_past_deadline(state: machine_state.MachineState, entry: queues.Waiting) -
 
 
 def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
-    """Yield those of a tenant's gangs for which quota is reserved."""
+    """Yield the gangs of one tenant that get quota reserved.
+
+    These are the first quota-blocked gang and the first earlier one that only lacks capacity. In ``fifo`` it is the
+    first gang whose quota can ever suffice.
+    """
     ledger, lacks_capacity = state.ledger, False
     for entry in entries:
         gang, shape = entry.gang, entry.shape
@@ -61,13 +65,14 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
                 yield entry
                 return
         elif ledger.beyond_guarantee(gang, shape.least_milli):
-            continue  # quota that other gangs leave would not help it
+            continue  # Quota that other gangs free would not help it.
         elif not (ledger.allows(gang) if ledger.tree.by_model else ledger.allows_more(gang.tenant, shape.least_milli)):
-            if ledger.reaches(gang):  # else other tenants use what is theirs
+            if ledger.reaches(gang):  # Otherwise other tenants need that quota within their nominal quotas.
                 yield entry
                 return
         elif not lacks_capacity and shape.least_milli:
-            # It starts when it has the quota: it was not refused since capacity appeared, or nodes are reserved for it.
+            # Reserved quota is only useful if the gang has nodes reserved, or was not rejected since capacity was
+            # freed.
             lacks_capacity = not shape.closed(state.snapshot.free_gpus) or _own_nodes(state, entry) is not None
             if lacks_capacity:
                 yield entry
@@ -104,7 +109,10 @@ def _ends(state: machine_state.MachineState) -> Ends:
 
 
 def _free_at(state: machine_state.MachineState, entry: queues.Waiting, ends: Ends) -> float:
-    """Return when enough gangs are expected to have ended, of its tenant and of those that borrow below the same limit."""
+    """Estimate when enough running gangs will have finished for the quota to allow a waiting gang, or return -inf.
+
+    This counts the gangs of its tenant, and of borrowing tenants under the same limit.
+    """
     gang, ledger, trial = entry.gang, state.ledger, state.ledger.trial()
     for end, own in ends.get(ledger.use.highest_near(gang.tenant, ledger.least(gang)), ()):
         if own.tenant == gang.tenant or ledger.borrows(own.tenant):

@@ -11,23 +11,19 @@ from scheduler.snapshot import snapshots
 Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept], placements.Placement | reasons.Rejection]
 
 MISSING_PODS_S = 30.0
-"""Nodes are reserved so long for a gang that does not ask for them."""
+"""How long nodes stay reserved for a gang's missing pods if the gang does not request them again."""
 
 LEADER_S = 600.0
-"""And so long for the followers of a leader: some come only when it is ready, and it may load a model before."""
+"""How long nodes stay reserved for followers. Some are created only once their leader has loaded a model and is ready."""
 
 
 def nodes_for(
     search: searches.Search, short: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]], fill: Fill | None = None
 ) -> list[frozenset[str]]:
-    """Return for each gang the nodes where its other pods fit, beside those of the gangs before it.
+    """Return, for each gang in turn, the nodes on which its missing pods fit after those of the earlier gangs.
 
-    Parameters
-    ----------
-    short : iterable of (Gang, dict)
-        Gangs with the grants that they keep, by rank.
-    fill : callable, optional
-        Takes the place of `replacements.fill`.
+    `short` pairs each gang with the grants of its running pods. `fill` defaults to `replacements.fill`. The snapshot is
+    left unchanged.
     """
     fill = fill or functools.partial(replacements.fill, score=search.score, tiers=search.tiers)
     trial, names = transactions.Plan(search.snapshot), []

@@ -1,1 +1,1 @@
-"""The tree of tenants: what each may hold, what it holds, and whose turn it is to borrow."""
+"""Hierarchical quotas: the tenant tree, usage accounting and fair sharing. A "node" here is a tenant in that tree."""

@@ -1,4 +1,4 @@
-"""What each node of the tree holds, against its limits. Every operation walks one path, whatever the size of the tree."""
+"""GPU usage and limit checks in the tenant tree. Each operation walks only one path to the root."""
 
 from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
@@ -12,11 +12,11 @@ from scheduler.gang.tenants.tenant_trees import FILE, ROOT
 K = TypeVar("K")
 
 Table = MutableMapping[tuple[str, str], int]
-"""GPU milli by node and model."""
+"""Milli-GPUs by tenant and GPU model."""
 
 
 class Overlay(ChainMap[K, int]):
-    """Changes above a table that stays as it is. `ChainMap.get` would take most of the time of a search for victims."""
+    """A copy-on-write layer over a mapping, with a fast `get`. `ChainMap.get` would dominate a victim search."""
 
     def get(self, key: K, default: Any = None) -> Any:
         own, base = self.maps
@@ -24,7 +24,7 @@ class Overlay(ChainMap[K, int]):
 
 
 class Excess(NamedTuple):
-    """By how many GPU milli limits would be exceeded at most, and the lowest node and the model of such a limit."""
+    """The largest amount in milli-GPUs by which a quota is exceeded, with the lowest such tenant and the GPU model."""
 
     milli: int = 0
     node: str = ROOT
@@ -36,14 +36,14 @@ NONE = Excess()
 
 @dataclass(slots=True, eq=False)
 class Accounts:
-    """The use of a tree.
+    """The GPU usage of every tenant in the tree, by model.
 
     Attributes
     ----------
     used : Table
-        By the gangs of a node and of all below it.
+        The usage of a tenant and its descendants.
     load : Table
-        The same, with the idle quota that those below it do not lend. Limits apply to this.
+        `used` plus the idle quota that descendants do not lend. Limits are checked against this.
     within : Table
         The part of `used` that is within the nominal quotas of the gangs' own tenants.
     """
@@ -54,19 +54,18 @@ class Accounts:
     within: Table = field(default_factory=dict)
 
     def copy(self) -> "Accounts":
-        """Return independent accounts."""
         return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within))
 
     def trial(self) -> "Accounts":
-        """Return accounts whose changes do not reach these, at no cost; they are valid until these change."""
+        """Return a cheap copy-on-write view for what-if changes. It is valid until these accounts change."""
         return Accounts(self.tree, Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within))
 
     def of(self, node: str, model: str = ANY) -> int:
-        """Return what a node and those below it hold."""
+        """Return the milli-GPUs that a tenant and its descendants use."""
         return self.used.get((node, model), 0)
 
     def add(self, tenant: str, model: str, milli: int) -> None:
-        """Count what a tenant takes, or gives back if that is negative."""
+        """Add `milli` milli-GPUs, which may be negative, to the usage of a tenant and its ancestors."""
         tree, leaf, more = self.tree, self.tree[tenant], milli
         had, nominal = self.of(tenant, model), leaf.limit(model).nominal
         own = 0 if leaf.has_children else min(had + milli, nominal) - min(had, nominal)
@@ -83,7 +82,7 @@ class Accounts:
         return self.tree.idle_load.get(key, 0) if load is None else load
 
     def excess(self, tenant: str, model: str, milli: int) -> Excess:
-        """Return which limits a tenant would exceed with so much more."""
+        """Return by how much `milli` more milli-GPUs would exceed the limits of a tenant or its ancestors, or `NONE`."""
         tree, leaf, found, more = self.tree, self.tree[tenant], NONE, milli
         if leaf.has_children and milli > 0:
             return Excess(milli, tenant, model)
@@ -92,17 +91,17 @@ class Accounts:
                 break
             limit, before = tree[name].limit(model), self._load((name, model))
             over = before + more - limit.ceiling
-            if over > 0 and name == FILE:  # the file's tenants always get their nominal quota
+            if over > 0 and name == FILE:  # Tenants of the quota file always get their nominal quota.
                 over = min(over, self.of(tenant) + milli - leaf.limit().nominal)
             elif over > 0 and name == ROOT and before + more == self.of(ROOT, model) + milli:
-                over = 0  # nothing idle is withheld: the cluster is simply full, which the engine says better
+                over = 0  # No idle quota is withheld, so the cluster is just full. The engine explains that better.
             if over > found.milli:
                 found = Excess(over, found.node if found.milli else name, model)
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
     def highest_near(self, tenant: str, milli: int) -> str:
-        """Return the highest ancestor with a limit that so much more would exceed, on any model; else the tenant."""
+        """Return the highest ancestor with a limit that `milli` more would exceed on any model, or else the tenant itself."""
         found = tenant
         for name, model in self.tree.bounds(tenant):
             if self._load((name, model)) + milli > self.tree[name].limit(model).ceiling:
@@ -110,7 +109,7 @@ class Accounts:
         return found
 
     def reaches(self, tenant: str, model: str, milli: int) -> bool:
-        """Return whether a tenant could have so much if it held nothing, and the others no more than is theirs."""
+        """Return whether a tenant could use `milli` milli-GPUs if it ran nothing else and no other tenant borrowed."""
         leaf = self.tree[tenant]
         if Accounts(self.tree).excess(tenant, model, milli).milli:
             return False
@@ -119,7 +118,7 @@ class Accounts:
         return milli <= leaf.limit(model).nominal or all(fits)
 
     def is_own(self, tenant: str, model: str, milli: int) -> bool:
-        """Return whether so much more of a model is within a tenant's nominal quota."""
+        """Return whether `milli` more milli-GPUs of a model fit in a leaf tenant's nominal quota."""
         node = self.tree[tenant]
         if model == ANY:
             return not node.has_children and self.of(tenant) + milli <= node.limit().nominal
@@ -129,17 +128,17 @@ class Accounts:
         )
 
     def is_over(self, name: str, model: str) -> bool:
-        """Return whether a node holds more of a model than its nominal quota."""
+        """Return whether a tenant uses more of a GPU model than its nominal quota."""
         return self.of(name, model) > self.tree[name].limit(model).nominal
 
     def borrows(self, name: str, models: Iterable[str] | None = None) -> bool:
-        """Return whether a node holds more than is its own, in all or of some models; by default of any."""
+        """Return whether a tenant exceeds its nominal quota in total or for one of `models`, by default for any model."""
         stated = self.tree[name].stated
         among = stated if models is None else stated.intersection((ANY, *models))
         return any(self.is_over(name, model) for model in among or (ANY,))
 
     def borrowed(self, name: str, weighted: bool = False) -> int:
-        """Return the GPU milli that a node holds beyond its nominal quota; `weighted` counts each model by its weight."""
+        """Return the milli-GPUs that a tenant uses above its nominal quota. `weighted` applies the GPU models' weights."""
         node, used = self.tree[name], self.of(name)
         if not used:
             return 0
@@ -151,7 +150,7 @@ class Accounts:
 
 
 class ByTenant(MutableMapping[str, int]):
-    """The GPU milli of each tenant's own gangs. What is written here is counted in the accounts too."""
+    """A mapping from tenant to the milli-GPUs of its own gangs, which forwards every change to the `Accounts`."""
 
     def __init__(self, use: Accounts, milli: MutableMapping[str, int]) -> None:
         self._use, self._milli = use, milli

@@ -1,8 +1,9 @@
-"""Which borrowers a gang may preempt so that its tenant gets its fair share.
+"""Finds the borrowing gangs that a gang may preempt so that its tenant gets its fair share.
 
-Where the paths of two tenants part, the gang's side must, with the gang, borrow no more for its weight than the victims'
-side does without them. That has to hold with past use and without it: past use can forbid a preemption, never cause one.
-A tenant without a Tenant object takes no part, except that a parent within its nominal quota reclaims from anybody.
+The two subtrees directly below the tenants' common ancestor are compared. After the preemption, the preemptor's subtree
+must borrow no more, relative to its weight, than the victims' subtree. This must hold both with and without past usage,
+so history can forbid a preemption but never cause one. Tenants without a Tenant object do not take part, except that a
+parent within its nominal quota can reclaim from any tenant.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,7 +15,7 @@ from scheduler.model import gangs
 
 @dataclass(slots=True, eq=False)
 class Claim:
-    """A gang that borrows, as if it had started and the victims so far had left."""
+    """A simulated fair-share preemption: a scratch ledger in which `gang` has started, and victims are removed in turn."""
 
     ledger: quotas.Ledger
     gang: gangs.Gang
@@ -26,7 +27,10 @@ class Claim:
         self._trial.charge(self.gang, +1)
 
     def take(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
-        """Count a victim as gone, but for the pods that stay, if that is fair; return whether it is."""
+        """Remove a victim's usage from the simulation if fair sharing allows preempting it; return whether it does.
+
+        `stays` is the part of an elastic victim that keeps running.
+        """
         trial = self._trial
         if not trial.is_borrowed(victim, self.gang.tenant):
             return False
@@ -37,7 +41,7 @@ class Claim:
         return fair
 
     def may_take(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
-        """Return what `take` would, and change nothing."""
+        """Return whether fair sharing allows preempting a victim, without recording the preemption."""
         fair = self.take(victim, stays)
         if fair:
             self._count(victim, stays, +1)
@@ -49,7 +53,7 @@ class Claim:
             self._trial.charge(stays, -sign)
 
     def is_ahead_of(self, tenant: str) -> bool:
-        """Return whether the gang's side borrows no more for its weight than that of another tenant."""
+        """Return whether the preemptor's subtree borrows no more, relative to its weight, than the subtree of `tenant`."""
         tree = self.ledger.tree
         own, other = tree.sides(self.gang.tenant, tenant)
         if not (own and other):
@@ -65,18 +69,21 @@ class Claim:
 
 
 def may_claim(ledger: quotas.Ledger, gang: gangs.Gang) -> bool:
-    """Return whether a gang may preempt for a share at all."""
+    """Return whether a gang may preempt for fair sharing: it has a Tenant object, is not guaranteed, and has not yet."""
     return ledger.tree[gang.tenant].is_object and gang.name not in ledger.shares.preemptors and not gang.guaranteed
 
 
 Offer = tuple[gangs.Gang, gangs.Gang | None]
-"""A running gang, and the least with which it runs on if it gives up pods."""
+"""A running gang and the part of it that would keep running after preemption, or None for a full eviction."""
 
 
 def victim_sets(
     ledger: quotas.Ledger, gang: gangs.Gang, able: Sequence[Offer], now: float
 ) -> Iterator[list[gangs.Gang]]:
-    """Yield ever more of some gangs: those of the tenant with the highest share, then all. Not every subset is fair."""
+    """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
+
+    The caller must still check that the victims it picks are fair together.
+    """
     claim, tree = Claim(ledger, gang, now), ledger.tree
     ahead = {tenant: claim.is_ahead_of(tenant) for tenant in {other.tenant for other, _ in able}}
     each = [offer for offer in able if ahead[offer[0].tenant] and claim.may_take(*offer)]

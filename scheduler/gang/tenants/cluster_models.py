@@ -1,6 +1,7 @@
-"""The GPU models of a cluster: how many GPUs each has, which of them a gang may use, and which it holds.
+"""The GPU models of a cluster: their GPU counts, and which of them a gang can use or holds.
 
-A model is one product, whether claims or a device plugin give it out; the fleet has a name for each of these ways.
+For quota, a model is one product, whether DRA or a device plugin provides it. The topology has a separate name for each
+of the two.
 """
 
 import functools
@@ -15,28 +16,24 @@ from scheduler.model.machine_models import gpu_models, gpu_products
 from scheduler.snapshot import admissions, snapshots, topologies
 
 Held = tuple[tuple[str, int], ...]
-"""GPU milli by model."""
+"""Milli-GPUs by GPU model."""
 
 NO_MODEL = "a model with quota"
-"""What a request asks for of whose models none is left: an empty list would accept all."""
+"""A placeholder that matches no GPU, for a request with no allowed model left. An empty list would match all."""
 
 REFERENCE_MIB = gpu_models.H100_SXM5_80.memory_mib
-"""A GPU with so much memory has the default weight 1."""
+"""The memory size of a GPU whose default fair-share weight is 1."""
 
 REMEMBERED = 1000
-"""Requests of which the usable models are remembered."""
+"""The maximum size of the caches in this module."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ClusterModels:
-    """What is known of the models of one topology.
+    """The GPU models of one topology, with their GPU counts (sorted by model) and default fair-share weights.
 
-    Attributes
-    ----------
-    gpus : dict of model to int
-        Sorted by model.
-    weights : dict of model to float
-        By memory, which every source of GPUs publishes and which roughly follows the price; 1 where it is unknown.
+    Weights are proportional to memory, which every GPU source publishes and which roughly follows the price. A model
+    with unknown memory has weight 1.
     """
 
     fleet: topologies.Topology | None = None
@@ -53,7 +50,7 @@ class ClusterModels:
         return None
 
     def in_fleet(self, models: Collection[str]) -> set[str]:
-        """Return the names that the fleet and requests have for some models."""
+        """Return the names that the topology and requests use for `models`, including device-plugin prefixes."""
         return {name for name in self._in_fleet if product(name) in models}
 
     def usable(self, pod: requests.PodRequest) -> frozenset[str]:
@@ -85,7 +82,7 @@ def of(fleet: topologies.Topology) -> ClusterModels:
 
 
 def product(name: str) -> str:
-    """Return the model of a name in the fleet.
+    """Strip the device-plugin resource prefix from a GPU model name.
 
     >>> product("nvidia.com/gpu:L40S"), product("L40S")
     ('L40S', 'L40S')
@@ -95,7 +92,7 @@ def product(name: str) -> str:
 
 @functools.lru_cache(maxsize=REMEMBERED)
 def canonical(name: str) -> str:
-    """Return what all names of a model have in common.
+    """Normalize a GPU model name or product label, so that all aliases of one model compare equal.
 
     >>> canonical("NVIDIA-H100-80GB-HBM3-SHARED") == canonical("nvidia.com/gpu:H100-SXM5-80GB")
     True
@@ -105,7 +102,7 @@ def canonical(name: str) -> str:
 
 
 def folded(name: str) -> str:
-    """Return the name of a model without what differs between its spellings.
+    """Lower-case a GPU model name, and strip punctuation, spaces and the NVIDIA prefix.
 
     >>> folded("NVIDIA-H100-80GB-HBM3") == folded("h100 80GB HBM3")
     True
@@ -114,7 +111,7 @@ def folded(name: str) -> str:
 
 
 def held(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> Held:
-    """Return what some grants hold of each model."""
+    """Return the milli-GPUs in `grants`, by GPU model."""
     milli: Counter[str] = Counter()
     for grant in grants:
         gpus, own = fleet.nodes[grant.node].gpus, grant.gpus
@@ -124,9 +121,9 @@ def held(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> Held:
 
 
 def restricted(gang: gangs.Gang, models: Collection[str]) -> gangs.Gang:
-    """Return a gang that accepts only some of its models, by their names in the fleet.
+    """Return `gang` with its requests restricted to the GPU `models`, given by their names in the topology.
 
-    Alternatives keep their positions, which placements refer to.
+    Request alternatives keep their indexes, because placements refer to them.
     """
 
     def among(accepted: tuple[str, ...]) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
-"""Whose turn it is to borrow.
+"""Fair sharing, which decides the order in which tenants may borrow idle quota.
 
-The share of a node is what it borrows now plus the moving average of what it has borrowed, divided by its weight. Of
-siblings the one with the lowest share goes first, on every level from the top. Use within the nominal quota is free.
+A tenant's share is its current borrowing plus the moving average of its past borrowing, divided by its weight. At each
+level from the root, the sibling with the lowest share goes first. Usage within nominal quota does not count.
 """
 
 import heapq
@@ -18,11 +18,11 @@ T = TypeVar("T")
 LN_2 = 0.6931471805599453
 
 Rank = tuple[bool, float]
-"""Lower goes first: whether a node is no parent with quota to spare, then its share."""
+"""A sort key for sibling tenants: parents with unused nominal quota first, then by ascending share."""
 
 
 class Past(NamedTuple):
-    """The moving average of a node at a time, and what it borrows since; both in weighted GPU milli."""
+    """A tenant's average borrowing as of time `at`, and its constant borrowing since then, in weighted milli-GPUs."""
 
     average: float = 0.0
     at: float = 0.0
@@ -31,7 +31,7 @@ class Past(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PastUse:
-    """The moving average of one node in weighted GPU milli, as one leader hands it to the next."""
+    """A tenant's average past borrowing in weighted milli-GPUs, in the form that is saved for the next leader."""
 
     tenant: str
     milli: int
@@ -39,66 +39,68 @@ class PastUse:
 
 @dataclass(slots=True, eq=False)
 class Shares:
-    """Past use, brought up to date only for the path on which something changes.
+    """The tenants' borrowing history for fair sharing. An entry is updated only when the tenant's borrowing changes.
 
-    Attributes
-    ----------
-    preemptors : set of str
-        Gangs that have preempted for a share. Each may once, so no gangs can evict each other for ever.
+    `preemptors` names the gangs that have preempted for fair sharing. Each may do so once, to prevent eviction loops.
     """
 
     past: dict[str, Past] = field(default_factory=dict)
     preemptors: set[str] = field(default_factory=set)
 
     def copy(self) -> "Shares":
-        """Return independent shares."""
         return Shares(dict(self.past), set(self.preemptors))
 
     def update(self, use: accounts.Accounts, name: str, now: float) -> None:
-        """Note what a node borrows from now on."""
+        """Record a change in a tenant's borrowing, folding the previous period into its moving average."""
         borrowed = use.borrowed(name, weighted=True)
         if borrowed != self.past.get(name, Past()).borrowed:
             self.past[name] = Past(self.average(use, name, now), now, borrowed)
 
     def update_all(self, use: accounts.Accounts, now: float) -> None:
-        """Follow another tree, and forget the nodes of whose use nothing is left."""
+        """Refresh all entries after the tenant tree has changed, and drop tenants whose share has decayed to zero."""
         for name in list(self.past):
             self.update(use, name, now)
             if not self.share(use, name, now):
                 del self.past[name]
 
     def average(self, use: accounts.Accounts, name: str, now: float) -> float:
-        """Return the moving average of what a node has borrowed; always 0 with a half-life of 0."""
+        """Return the exponential moving average of a tenant's borrowing. It is always 0 with a half-life of 0."""
         past = self.past.get(name)
         if past is None or not (half_life_s := use.tree[name].half_life_s):
             return 0.0
         return past.borrowed + (past.average - past.borrowed) * halved(max(0.0, now - past.at) / half_life_s)
 
     def share(self, use: accounts.Accounts, name: str, now: float) -> float:
-        """Return the share of a node, in weighted GPU milli; rounded, because the microseconds between events must not decide."""
+        """Return a tenant's share: current plus average borrowing in weighted milli-GPUs, divided by its weight.
+
+        The average is rounded, so that the microseconds between events do not affect decisions.
+        """
         past = self.past.get(name)
         return (past.borrowed + round(self.average(use, name, now))) / use.tree[name].weight if past else 0.0
 
     def as_if(self, use: accounts.Accounts, name: str, now: float) -> tuple[float, float]:
-        """Return the share of a node in trial accounts: without its past use, and with it."""
+        """Return the share that a tenant would have with the hypothetical usage `use`, without and with its history."""
         borrowed, weight = use.borrowed(name, weighted=True), use.tree[name].weight
         return borrowed / weight, (borrowed + round(self.average(use, name, now))) / weight
 
     def rank(self, use: accounts.Accounts, name: str, now: float) -> Rank:
-        """Return the place of a node among its siblings."""
+        """Return the key that orders a tenant among its siblings for borrowing, lowest first."""
         node = use.tree[name]
         spare = node.has_children and use.of(name) < node.limit().nominal and not use.borrows(name)
         return not spare, self.share(use, name, now)
 
     def goes_before(self, use: accounts.Accounts, one: str, other: str, now: float) -> bool:
-        """Return whether the borrowers of one tenant go before those of another."""
+        """Return whether fair sharing lets tenant `one` borrow before tenant `other`."""
         left, right = use.tree.sides(one, other)
         return bool(left and right) and self.rank(use, left[-1], now) < self.rank(use, right[-1], now)
 
     def in_turn(
         self, use: accounts.Accounts, lines: Mapping[str, tuple[queues.Key, Iterator[T]]], now: float, depth: int = 1
     ) -> Iterator[T]:
-        """Merge the lines of some tenants, each with the place of its first gang. What starts meanwhile counts."""
+        """Merge per-tenant iterators of waiting gangs in fair-share order, re-ranking a tenant whenever a gang of it starts.
+
+        Each value of `lines` also has the queue key of its first gang, which breaks ties.
+        """
         below: dict[str, dict[str, tuple[queues.Key, Iterator[T]]]] = {}
         heap: list[tuple[Rank, queues.Key, int, str, Iterator[T]]] = []
         for tenant, line in lines.items():
@@ -124,12 +126,12 @@ class Shares:
                 heapq.heapreplace(heap, (rank, key, number, name, rest))
 
     def known(self, use: accounts.Accounts, now: float) -> tuple[PastUse, ...]:
-        """Return the past use of all nodes that have any."""
+        """Export each tenant's non-zero average borrowing, for the next leader to `restore`."""
         averages = (PastUse(name, round(self.average(use, name, now))) for name in sorted(self.past))
         return tuple(each for each in averages if each.milli)
 
     def restore(self, known: tuple[PastUse, ...], now: float) -> None:
-        """Take over what an earlier leader knew."""
+        """Import the tenants' average borrowing as saved by an earlier leader."""
         for each in known:
             self.past[each.tenant] = Past(max(0, each.milli), now, self.past.get(each.tenant, Past()).borrowed)
 

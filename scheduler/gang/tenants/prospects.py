@@ -1,6 +1,6 @@
-"""Rules out, by one walk up the tree, that a waiting gang has any victim.
+"""A cheap check, in one walk up the tenant tree, that rules out preemption for a waiting gang.
 
-A search for victims reads all running gangs. With a thousand tenants that wait, nearly all such searches would find none.
+A victim search reads all running gangs. With a thousand waiting tenants, nearly all searches would find nothing.
 """
 
 import math
@@ -13,16 +13,16 @@ from scheduler.model import gangs
 
 @dataclass(slots=True, eq=False)
 class Prospects:
-    """The best that any victim offers; valid until a gang starts or ends.
+    """A summary of the preemptible gangs, used to skip hopeless victim searches. Valid until a gang starts or finishes.
 
     Attributes
     ----------
     lowest : dict of tenant to int
-        The lowest priority of its gangs that may be preempted.
+        The lowest priority among each tenant's preemptible gangs.
     lowest_elastic : float
         The lowest priority of any elastic gang.
-    shares : dict of node to dict of priority to (float, float)
-        The highest share that a child of the node keeps without one such gang that borrows: without past use, and with it.
+    shares : dict of parent tenant to dict of priority to (float, float)
+        The highest share that any child would still have after losing one borrowing gang, without and with history.
     """
 
     ledger: quotas.Ledger
@@ -34,7 +34,7 @@ class Prospects:
     _counted: set[tuple[object, ...]] = field(default_factory=set)
 
     def may_have_victims(self, gang: gangs.Gang) -> bool:
-        """Return False only if `capacity_search.victim_sets` has no gang for it that is within its time limits."""
+        """Return False only if `gang` certainly has no preemption candidates, apart from gangs past their soft time limit."""
         alike = (
             gang.tenant,
             gang.priority,
@@ -66,7 +66,7 @@ class Prospects:
         return False
 
     def add(self, holding: holdings.Holding) -> None:
-        """Count a running gang. One that can give up single pods counts as if that cost its tenant nothing."""
+        """Add a running gang to the summary. Shrinking an elastic gang is assumed not to lower its tenant's share."""
         gang, ledger = holding.gang, self.ledger
         if gang.min_member:
             self.lowest_elastic = min(self.lowest_elastic, gang.priority)
@@ -98,7 +98,7 @@ class Prospects:
 
 
 def of(ledger: quotas.Ledger, held: holdings.Holdings, now: float) -> Prospects:
-    """Return the prospects among the running gangs."""
+    """Build the summary of preemption candidates from all running gangs."""
     found = Prospects(ledger, now)
     for holding in held:
         found.add(holding)

@@ -1,4 +1,4 @@
-"""The causes of a refusal by a limit in the tree."""
+"""Builds the causes that explain a quota rejection."""
 
 from scheduler.gang.tenants import accounts
 from scheduler.gang.tenants.specs import ANY
@@ -7,7 +7,10 @@ from scheduler.model.causes import Cause
 
 
 def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, minimum: int) -> list[Cause]:
-    """Return why a tenant may not have so much more; `minimum` are the pods of an elastic gang that need it, else 0."""
+    """Return the causes that explain why a tenant cannot get `need` more milli-GPUs, given the exceeded limit `found`.
+
+    `minimum` is an elastic gang's minimum pod count, and 0 for other gangs.
+    """
     tree, node = use.tree, use.tree[tenant]
     if node.path[-1] == FILE and found.node != ROOT:
         return _of_file(use, tenant, need, minimum)
@@ -24,7 +27,7 @@ def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, m
     used = use.of(found.node, found.model)
     if used + need <= ceiling and found.node != tenant:
         return [Cause.of("NotLent", model=found.model)]
-    most = ceiling if used + need > ceiling else nominal  # a guaranteed gang borrows nothing
+    most = ceiling if used + need > ceiling else nominal  # A guaranteed gang cannot borrow.
     return [Cause.of("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)]
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from scheduler.model import time_limits
 
 ANY = ""
-"""In the place of a GPU model: GPUs of all models together."""
+"""The GPU model name that stands for all models together."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +17,7 @@ class Amount:
     percent: bool = False
 
     def gpus(self, in_cluster: int) -> int:
-        """Return it in whole GPUs, rounded down.
+        """Return the amount in whole GPUs, rounded down. A percentage refers to `in_cluster`.
 
         >>> Amount(25, percent=True).gpus(30), Amount(8).gpus(30)
         (7, 8)
@@ -27,7 +27,7 @@ class Amount:
 
 @dataclass(frozen=True, slots=True)
 class GpuQuota:
-    """The quota for one GPU model, or for `ANY`. A limit of None is no limit; a nominal of None is the children's."""
+    """The quota for one GPU model or `ANY`. A None limit is unlimited, and a None `nominal` is the sum of the children's."""
 
     model: str = ANY
     nominal: Amount | None = None
@@ -37,18 +37,18 @@ class GpuQuota:
 
 @dataclass(frozen=True, slots=True)
 class Tenant:
-    """One Tenant object.
+    """The spec of one Tenant object.
 
     Attributes
     ----------
     parent : str
-        "" at the top of the tree.
+        "" for a top-level tenant.
     half_life_s : float or None
-        Of past use; None inherits it.
+        The half-life of past borrowing for fair sharing. None inherits the parent's.
     gpu_weights : tuple of (str, float)
-        What a GPU of a model counts for the fair share, here and below.
+        The fair-share weight of each GPU model, for this tenant and its descendants.
     namespaces : tuple of str
-        Those whose pods may name it, beside the ones whose own tenant it is. No decision rests on them.
+        Additional namespaces whose pods may name this tenant. The decision machine does not read them.
     """
 
     name: str

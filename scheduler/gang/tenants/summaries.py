@@ -1,4 +1,4 @@
-"""What people are shown of a tenant, in GPUs. A parent's figures include its children's."""
+"""A tenant's quota and usage figures for display. A parent's figures include its children's."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -10,14 +10,9 @@ from scheduler.gang.tenants.tenant_trees import WHOLE
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """One tenant at one time.
+    """A tenant's quota and usage in GPUs, and its number of waiting gangs.
 
-    Attributes
-    ----------
-    waiting : int
-        Gangs.
-    past, share : float
-        In weighted GPUs; see `fair_shares`.
+    `past` and `share` are in weighted GPUs; see `fair_shares`.
     """
 
     nominal: int
@@ -29,7 +24,7 @@ class Summary:
 
 
 def of(state: machine_state.MachineState, tenant: str, now: float) -> Summary:
-    """Return the figures of a tenant; only where there are quotas."""
+    """Summarize a tenant's quota, usage and fair share. Call this only if quotas are configured."""
     use, shares = state.ledger.use, state.ledger.shares
     return Summary(
         use.tree[tenant].limit().nominal // WHOLE,

@@ -19,16 +19,16 @@ UNLIMITED = 10**15
 
 ROOT = ""
 FILE = "/quotas"
-"""The group of the file's tenants; no label has such a value."""
+"""The name of the synthetic parent of the quota file's tenants. It is not a valid label value, so it cannot collide."""
 
 HALF_LIFE_S = 86_400.0
 
 DEPTH = 16
-"""Most levels of the tree."""
+"""The maximum depth of the tenant tree."""
 
 
 class Limit(NamedTuple):
-    """What a node is guaranteed, what it may hold with what it borrows, and what it does not lend even when idle."""
+    """A tenant's quota in milli-GPUs: the guaranteed amount, the maximum with borrowing, and the amount it never lends."""
 
     nominal: int = 0
     ceiling: int = UNLIMITED
@@ -41,21 +41,20 @@ SHUT = Limit(ceiling=0)
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A tenant in the tree.
+    """A tenant in the resolved quota tree.
 
     Attributes
     ----------
     path : tuple of str
-        Its name, then those of its ancestors, without `ROOT`.
+        Its name, then its ancestors' names, without `ROOT`.
     limits : Mapping of model to Limit
-        For a model that is missing, `OPEN`.
+        A missing model has the limit `OPEN`.
     stated : frozenset of str
-        The models, or `ANY`, whose nominal quota tells what is its own from what it borrows.
-    gpu_weights : Mapping of model to float
+        The GPU models, or `ANY`, for which usage above the nominal quota counts as borrowing.
     is_object : bool
-        Whether it has a Tenant object that is in the tree.
+        Whether it comes from a Tenant object with a valid chain of parents.
     bounded : tuple of str
-        The models, or `ANY`, that have a ceiling.
+        The GPU models, or `ANY`, that have a ceiling.
     """
 
     path: tuple[str, ...]
@@ -74,25 +73,23 @@ class Node:
         object.__setattr__(self, "bounded", bounded)
 
     def limit(self, model: str = ANY) -> Limit:
-        """Return its limit for a model."""
         return self.limits.get(model, OPEN)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Tree:
-    """All tenants.
+    """The resolved hierarchy of all tenants and their quotas.
 
     Attributes
     ----------
     fair : bool
-        Whether there are Tenant objects. Only then do borrowers take turns by their shares.
+        Whether there are Tenant objects. Fair sharing applies only then.
     by_model : bool
-        Whether any quota names a model.
-    idle_load : Mapping of (node, model) to int
-        What the children of each node withhold while nothing runs.
-    problems : Mapping of tenant to tuple of Cause
+        Whether any quota names a GPU model.
+    idle_load : Mapping of (tenant, model) to int
+        The quota that each tenant's children do not lend, even when nothing runs.
     withheld_models : tuple of str
-        The models, or `ANY`, of which some nominal quota is not lent.
+        The GPU models, or `ANY`, for which some nominal quota is not lent.
     limited : bool
         Whether any tenant has `bounds`.
     """
@@ -108,7 +105,7 @@ class Tree:
     limited: bool = False
 
     def __getitem__(self, tenant: str) -> Node:
-        """Return a node. A tenant that nothing names gets no GPUs if there is a file, and else borrows at the top."""
+        """Return a tenant's node. An unlisted tenant gets no GPUs if there is a quota file, and otherwise only borrows."""
         node = self.nodes.get(tenant)
         if node is not None:
             return node
@@ -117,12 +114,12 @@ class Tree:
         return Node((tenant,), gpu_weights=self.models.weights)
 
     def is_limited(self, tenant: str) -> bool:
-        """Return whether a tenant has `bounds`."""
+        """Return whether any quota ceiling or lending limit can block a tenant."""
         node = self[tenant]
         return bool(node.bounded or self.withheld_models) or any(self.nodes[name].bounded for name in node.path[1:])
 
     def bounds(self, tenant: str) -> list[tuple[str, str]]:
-        """Return the nodes and models whose limits can hold a tenant back; the cluster's only if quota is not lent."""
+        """Return the (tenant, model) pairs whose limits can block a tenant. The root is included only if quota is withheld."""
         own = [(name, model) for name in self[tenant].path for model in self[name].bounded]
         return own + [(ROOT, model) for model in self.withheld_models]
 
@@ -134,7 +131,7 @@ class Tree:
         return left, right
 
     def quotas(self) -> dict[str, queue_config.Quota]:
-        """Return what each named tenant may have of all models together; one without a limit may borrow the cluster."""
+        """Return each tenant's quota across all GPU models. A tenant without a ceiling may borrow the rest of the cluster."""
         found, cluster = {}, sum(self.models.gpus.values())
         for name, node in self.nodes.items():
             nominal, ceiling, _ = node.limit()
@@ -149,7 +146,7 @@ def resolve(
     tenants: Sequence[specs.Tenant] = (),
     models: cluster_models.ClusterModels | None = None,
 ) -> Tree:
-    """Return the tree of the file's quotas and some Tenant objects. An object replaces the file's row of its name."""
+    """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name."""
     builder = _Builder(models or cluster_models.ClusterModels(), {tenant.name: tenant for tenant in tenants})
     builder.add_objects()
     builder.add_file(list(quotas))
@@ -166,7 +163,7 @@ def resolve(
 
 
 def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
-    """Return a tenant and its ancestors, or why they do not lead to the top."""
+    """Return a tenant and its ancestors, or a cause if the chain has a cycle, an unknown parent or too many levels."""
     path = [name]
     while parent := parents[path[-1]]:
         if parent in path:
@@ -242,10 +239,10 @@ class _Builder:
         )
 
     def _add_limits(self, name: str) -> None:
-        """Give a node the limits that its tenant states; its children have theirs by now."""
+        """Set a tenant's limits from its spec. Its children's limits must already be set."""
         tenant = self.tenants[name]
         limits = dict(self._limits(tenant))
-        if tenant.quotas and ANY not in limits:  # it may use only the models that it lists
+        if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
             limits = dict.fromkeys(self.models.gpus, SHUT) | limits
             stated = frozenset(limits)
             nominal, ceiling, withheld = (sum(each[part] for each in limits.values()) for part in range(3))
@@ -271,7 +268,7 @@ class _Builder:
         return sum(self.nodes[child].limit(model).nominal for child in self.children.get(name, ()))
 
     def _add_up(self, name: str) -> None:
-        """Give a parent the sum of its children's nominal quotas, for all of which it says nothing."""
+        """For each GPU model that a parent has no limit for, set its nominal quota to the sum of its children's."""
         if name not in self.children:
             return
         node = self.nodes[name]
@@ -281,7 +278,7 @@ class _Builder:
         self.nodes[name] = replace(node, limits={**sums, **node.limits}, stated=stated)
 
     def _scale_children(self, name: str) -> None:
-        """Lower nominal quotas in proportion where they add up to more than the parent's."""
+        """Scale down the children's nominal quotas, and record a problem, if they add up to more than the parent's."""
         for model in (*self.models.gpus, ANY) if name in self.children else ():
             has, promised = self.nodes[name].limit(model).nominal, self._promised(name, model)
             if promised <= has:
@@ -295,7 +292,7 @@ class _Builder:
 
 
 def _lowered(node: Node, model: str, nominal: int) -> Node:
-    """Return a node with a lower nominal quota for a model, and for all together if that is only the sum of its models."""
+    """Return a tenant with its nominal quota for `model` lowered, and its total too if that is derived from the models."""
     less = node.limit(model).nominal - nominal
     limits = dict(node.limits)
     for each in {model} if ANY in node.stated else {model, ANY}:
