@@ -1,1 +1,1 @@
-"""What exists: devices, machines, the fabric, requests and gangs, as frozen values."""
+"""Immutable value types for devices, nodes, the network topology, requests and gangs."""

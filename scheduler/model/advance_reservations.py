@@ -10,16 +10,9 @@ DRAIN_S = 4 * 3600.0
 
 @dataclass(frozen=True, slots=True)
 class Booking:
-    """What an accepted reservation has.
+    """The time window and the sorted nodes of an accepted advance reservation.
 
-    Attributes
-    ----------
-    start, end : float
-        Seconds since 1970.
-    tenant : str
-        Whose gangs may use the nodes, with those of the tenants below it; "" for nobody's.
-    nodes : tuple of str
-        Sorted.
+    `start` and `end` are Unix times. Gangs of `tenant` and its descendants may use the nodes. With "", no gang may.
     """
 
     start: float
@@ -30,22 +23,22 @@ class Booking:
 
 @dataclass(frozen=True, slots=True)
 class AdvanceReservation:
-    """What an administrator asks for; `start`, `end` and `tenant` as in `Booking`.
+    """An administrator's request to reserve nodes for a time window. `start`, `end` and `tenant` are as in `Booking`.
 
     Attributes
     ----------
     domains : tuple of str
-        Names of nodes, racks and other domains, one of which a node has to be in; () for the whole cluster.
+        The nodes, racks or other domains to choose from, or () for the whole cluster.
     gpus : int
-        Whole nodes are chosen until they have so many; 0 takes all that match.
+        Whole nodes are chosen until they have this many GPUs. 0 takes all matching nodes.
     gpu_model : str
-        Only GPUs of this model count; "" for all.
+        If set, only GPUs of this model count.
     level : str
-        All nodes are in one domain of this level; "" for none.
+        If set, all nodes must be in one domain of this level.
     drain_s : float
-        From so long before the start on, gangs whose run time is unknown do not start on the nodes.
+        How long before `start` the nodes stop accepting gangs with an unknown run time.
     recorded : Booking or None
-        What it had under an earlier leader.
+        The booking that an earlier leader made.
     """
 
     name: str

@@ -1,7 +1,7 @@
-"""What users write about a gang in annotations: read, checked, and refused with the remedy.
+"""Parses and validates the annotations with which users describe a gang.
 
-The webhook reads a pod's own annotations, to refuse a contradiction at ``kubectl apply``. The scheduler, which puts the gang
-together, reads those of the pod and of its owner as one mapping.
+The webhook reads a pod's own annotations, to reject contradictions at ``kubectl apply``. The scheduler reads the merged
+annotations of the pod and its owner.
 """
 
 import difflib
@@ -15,13 +15,13 @@ from scheduler.common import bad_input
 from scheduler.model import gangs, names, time_limits
 
 MAX_PODS = 100_000
-"""Far above any gang; keeps a slip of the keyboard from being taken for a wish."""
+"""The largest accepted pod count. It is far above any real gang, and only catches typos."""
 
 MAX_S = 10 * 365 * 86_400.0
 """Longest run time that may be declared: ten years."""
 
 GANG_NAME_LENGTH = 58
-"""``gang-<name>`` is a label value, and those have 63 characters."""
+"""The maximum length of a gang name, so that ``gang-<name>`` fits in a 63-character label value."""
 
 LABEL_LENGTH = 63
 
@@ -51,13 +51,13 @@ READ = (
     names.SEPARATE_GPUS,
     names.SCORING_POLICY,
 )
-"""Annotations that are read; every other one under our prefix is written by Muster, or is a slip."""
+"""The annotations that Muster reads. Any other under its prefix is written by Muster or is a typo."""
 
 LABELS = (names.GANG_NAME, names.TENANT, names.ONLY_TENANT, names.GANG)
-"""Labels that are read."""
+"""The labels that Muster reads."""
 
 LEVELS = (names.RACK, names.BLOCK)
-"""Labels of nodes; on a pod they are mostly meant as the level that it requires."""
+"""Topology labels of nodes. On a pod, the user probably meant the required-level annotation."""
 
 WRITTEN = (
     names.PLANNED_RANK,
@@ -82,7 +82,7 @@ PLACING = (
     names.SEPARATE_GPUS,
     names.SCORING_POLICY,
 )
-"""Those that only a plan can fulfil."""
+"""The annotations that take effect only if Muster places the pod."""
 
 _SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
 _LABEL = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?", re.ASCII)
@@ -94,18 +94,18 @@ _SECONDS = re.compile(r"[0-9]{1,12}(\.[0-9]{1,9})?", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class GangAnnotations:
-    """What the annotations say; 0, "" and None if they say nothing.
+    """The parsed gang annotations of an object. An absent annotation gives 0, "" or None.
 
     Attributes
     ----------
     gang_size, min_member, segment_size, spread_max : int
-        In pods.
+        Numbers of pods.
     rank : int or None
-        Of this pod in its gang; 0 is a rank.
+        The pod's index in its gang, from 0.
     expected_s : float
-        Declared run time in seconds.
+        The declared run time.
     decision_id : str
-        Given by the client that asked for the gang (a gateway, say) so that all records can be joined.
+        A correlation ID from the client that requested the gang, such as a gateway.
     """
 
     gang_name: str = ""
@@ -130,7 +130,7 @@ class GangAnnotations:
 
 
 class Contradiction(ValueError):
-    """Annotations that cannot be followed; `faults` names object, field and remedy of each."""
+    """Raised for invalid or contradictory annotations. `faults` has the object, field and remedy of each error."""
 
     def __init__(self, faults: tuple[bad_input.BadInput, ...]) -> None:
         super().__init__("; ".join(str(fault) for fault in faults))
@@ -138,20 +138,10 @@ class Contradiction(ValueError):
 
 
 def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> GangAnnotations:
-    """Read the annotations of an object.
+    """Parse an object's gang annotations, or raise `Contradiction` with all invalid and conflicting values.
 
-    Parameters
-    ----------
-    where : str
-        The object, for messages: ``pod ml/w-0``.
-    whole : bool
-        Whether these are all annotations there are. False for a pod alone: what it lacks its owner may say, so only
-        what is wrong in itself is refused.
-
-    Raises
-    ------
-    Contradiction
-        A value that is none, or values that exclude each other; all of them at once.
+    `where` names the object in messages, as in ``pod ml/w-0``. Pass ``whole=False`` for a pod without its owner: a
+    missing companion annotation is then accepted, because the owner may have it.
     """
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return GangAnnotations()
@@ -186,17 +176,14 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
 
 
 def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:
-    """Return a sentence for each annotation under our prefix that is not read, with the one that was perhaps meant.
-
-    At most `MAX_SLIPS` sentences.
-    """
+    """Return up to `MAX_SLIPS` warnings about unrecognized ``muster.dev/`` annotations, with spelling suggestions."""
     return tuple(f"annotation {key[:80]} is not read by Muster{_meant(key)}" for key in _strange(annotations))
 
 
 def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:
-    """Return a fault for each annotation or label that is nearly one that Muster reads.
+    """Return an error for each annotation or label that looks like a misspelling of one that Muster reads.
 
-    Other keys under our prefix may be users' own notes, or those of a later version.
+    Other keys under Muster's prefix are accepted, because they may be users' notes or belong to a later version.
     """
     meant = [(f"metadata.annotations[{key}]", _meant(key)) for key in _strange(annotations)]
     meant += [(f"metadata.labels[{key}]", _meant_by_label(key)) for key in sorted(labels)]
@@ -209,12 +196,12 @@ def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: s
 
 
 def _strange(annotations: Mapping[str, str]) -> list[str]:
-    known = (*READ, *WRITTEN, names.POOL)  # the gateway's admission reads the last one
+    known = (*READ, *WRITTEN, names.POOL)  # The gateway's admission webhook reads `POOL`.
     return sorted(key for key in annotations if key.startswith(names.PREFIX) and key not in known)[:MAX_SLIPS]
 
 
 def _meant(key: str) -> str:
-    """Return the annotation that is nearest to a key, as the end of a sentence; "" for none."""
+    """Return a "; did you mean ...?" suffix for an unrecognized annotation key, or "" if nothing is close."""
     if key in LABELS:
         return f"; did you mean the label {key}?"
     if key in LEVELS:
@@ -232,21 +219,21 @@ def _meant_by_label(key: str) -> str:
 
 
 def _nearest(key: str, known: Iterable[str]) -> str:
-    """Compare without the prefix, which all keys have in common."""
+    """Return the valid key that is spelled most like `key`, ignoring their common prefix, or "" if none is close."""
     words = [word.removeprefix(names.PREFIX) for word in known]
     near = difflib.get_close_matches(key.removeprefix(names.PREFIX)[:80].lower(), words, 1, 0.7)
     return f"{names.PREFIX}{near[0]}" if near else ""
 
 
 class _Reader:
-    """Values of the known types, and the faults found on the way."""
+    """Parses typed annotation values, collecting errors in `faults` instead of raising them."""
 
     def __init__(self, annotations: Mapping[str, str], where: str) -> None:
         self.annotations, self.where = annotations, where
         self.faults: list[bad_input.BadInput] = []
 
     def count(self, key: str) -> int:
-        """Return a number of pods from 1 on, 0 for none."""
+        """Parse an annotation as a positive pod count; return 0 if it is absent or invalid."""
         return self._whole(key, 1, f"a whole number from 1 to {MAX_PODS}") or 0
 
     def rank(self) -> int | None:
@@ -283,7 +270,7 @@ class _Reader:
             return 0.0
 
     def attributes(self) -> tuple[str, ...]:
-        """Return the attributes on which devices have to agree; the driver's name in front of one says nothing new."""
+        """Parse the list of attributes on which a gang's devices must agree, dropping any driver prefix."""
         text = self.annotations.get(names.ALIKE)
         if text is None:
             return ()
@@ -318,7 +305,7 @@ def _fault(where: str, key: str, problem: str, remedy: str, text: str = "") -> b
 
 
 def _contradictions(gang: GangAnnotations, annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
-    """Yield what excludes each other; values that were refused count as not there."""
+    """Yield an error for each minimum, segment size or rank that exceeds the gang size. Invalid values are skipped."""
     size = gang.gang_size
     for key, pods in ((names.MIN_MEMBER, gang.min_member), (names.SEGMENT_SIZE, gang.segment_size)):
         if size and pods > size:
@@ -330,7 +317,7 @@ def _contradictions(gang: GangAnnotations, annotations: Mapping[str, str], where
 
 
 def _absences(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
-    """Yield what says nothing without its other half."""
+    """Yield an error for each annotation whose required companion is missing, such as a gang name without a size."""
     pairs = (
         (names.GANG_NAME, names.GANG_SIZE),
         (names.GANG_SIZE, names.GANG_NAME),

@@ -1,4 +1,4 @@
-"""Why a gang waits, as values. Code branches on these; `scheduler.messages` puts them into words, which no code reads."""
+"""Structured causes of a gang's wait. Code branches on them, and `scheduler.messages` turns them into text for users."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -53,7 +53,6 @@ class Cause:
         return cls(reason, source, tuple(facts.items()))
 
     def fact(self, name: str, default: object = None) -> Any:
-        """Return a fact by name."""
         return next((value for key, value in self.facts if key == name), default)
 
 
@@ -65,7 +64,7 @@ def walk(causes: Iterable[Cause]) -> Iterator[Cause]:
 
 
 UNPROVEN = Cause("Unproven")
-"""The search was given up; no count shows that the gang can't fit."""
+"""The search gave up without proving that the gang cannot fit."""
 
 TOO_FEW_NODES = Cause("TooFewNodes")
 """The nodes that the gang may use could not hold it even when idle."""
@@ -76,4 +75,4 @@ PODS_TERMINATING = Cause("PodsTerminating")
 DAEMONS_EXPECTED = Cause("DaemonsExpected")
 VOLUMES_DETACHING = Cause("VolumesDetaching")
 SOON = (PODS_TERMINATING, DAEMONS_EXPECTED, VOLUMES_DETACHING)
-"""Causes which say that enough is about to be free."""
+"""The causes which mean that enough capacity is about to become free."""

@@ -1,7 +1,7 @@
-"""Allocations in the terms of Dynamic Resource Allocation, as values.
+"""DRA allocation results as values, and their conversion to device bitmasks.
 
-An allocation says which devices a claim got: rows of driver, pool and device. The conversion to GPU masks lives here, so
-that nothing else has to know how devices are named.
+An allocation lists a claim's devices by driver, pool and name. The conversion is here so that no other module depends
+on how devices are named.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,35 +13,35 @@ from scheduler.model import nodes
 from scheduler.model.devices import WHOLE_GPU_MILLI, Accelerator, Gpu, MigProfile, Nic
 
 DRIVER = "gpu.muster.dev"
-"""Our driver, the domain of its attributes, and the DeviceClass of whole and shared GPUs."""
+"""The name of Muster's DRA driver, of its attribute domain, and of the DeviceClass for whole and shared GPUs."""
 
 
 MILLI = "milli"
-"""Capacity by which shared GPUs are divided; a whole GPU has 1000."""
+"""The name of the consumable capacity by which GPUs are shared. A whole GPU has 1000."""
 
 MAX_RESULTS = 32
-"""Devices of one claim (AllocationResultsMaxSize of resource.k8s.io/v1)."""
+"""The maximum number of devices in one claim (AllocationResultsMaxSize of resource.k8s.io/v1)."""
 
 
 class ClaimError(ValueError):
-    """An allocation names what the machine does not have; the message names the device."""
+    """Raised when an allocation names a device that the node does not have."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Allocation:
-    """One allocated device: a row of ``status.allocation.devices.results``.
+    """One allocated device: an entry of ``status.allocation.devices.results``.
 
     Attributes
     ----------
     request : str
-        Name of the request that it serves.
+        The name of the claim's request that the device satisfies.
     share_id : str
-        Identifies one allocation of a device that may be allocated several times; "" for exclusive devices. A whole
-        GPU has one too: only `consumed` says whether it is a share.
+        Identifies one allocation of a shareable device, and is "" for exclusive devices. A whole GPU can have one too,
+        so only `consumed` shows whether the allocation is partial.
     consumed : tuple of (str, int)
-        Consumed capacity of such a device, in whole units.
+        The consumed capacity of a shareable device, in whole units.
     fractions : tuple of (str, Fraction)
-        What it consumes beyond these, as of the cores of another driver.
+        The fractional remainder of `consumed`, for example of another driver's CPU cores.
     """
 
     driver: str
@@ -63,7 +63,7 @@ class Partition:
 
     @property
     def name(self) -> str:
-        """Return the device name."""
+        """The partition's device name in ResourceSlices."""
         return self.gpu.partition_name(self.profile, self.start)
 
     @property
@@ -73,7 +73,7 @@ class Partition:
 
     @property
     def slices(self) -> int:
-        """Return the memory slices (and the media engine) that it occupies."""
+        """The bitmask of the memory slices and the media engine that the partition occupies."""
         return self.gpu.model.slices(self.profile, self.start)
 
 
@@ -81,7 +81,7 @@ Device = Gpu | Partition | Nic | Accelerator
 
 
 class Holding(Protocol):
-    """What a pod holds on one machine, as masks; ``snapshot.state.Grant`` is one."""
+    """The devices that a pod holds on one node. `snapshots.Grant` implements this protocol."""
 
     @property
     def gpus(self) -> tuple[int, ...]:
@@ -89,7 +89,7 @@ class Holding(Protocol):
 
     @property
     def milli(self) -> int:
-        """Milli-shares of each GPU, 0 for partitions."""
+        """The thousandths held of each GPU, or 0 for MIG partitions."""
 
     @property
     def partitions(self) -> tuple[tuple[int, int], ...]:
@@ -97,21 +97,15 @@ class Holding(Protocol):
 
     @property
     def nic_mask(self) -> int:
-        """NICs, one bit each."""
+        """The bitmask of the held NICs."""
 
 
 @dataclass(frozen=True, slots=True)
 class AllocatedHolding:
-    """A `Holding` read back from allocations.
+    """The devices that a pod holds on one node, reconstructed from its claims' allocations.
 
-    Attributes
-    ----------
-    accelerators : tuple of int
-        Indices of other accelerators.
-    milli : int
-        What is held of the fullest GPU.
-    shares : tuple of int
-        What is held of each of `gpus`; () for `milli` of each.
+    `accelerators` has the indexes of non-GPU accelerators. `shares` has the thousandths held of each of `gpus`, and
+    `milli` is the largest of them. Empty `shares` means `milli` of each GPU.
     """
 
     gpus: tuple[int, ...] = ()
@@ -128,17 +122,14 @@ class AllocatedHolding:
 
     @property
     def mask(self) -> int:
-        """Return the GPUs touched, one bit each."""
+        """The bitmask of the GPUs that are held wholly or in part."""
         return sum(1 << gpu for gpu in {*self.gpus, *(gpu for gpu, _ in self.partitions)})
 
 
 def held(machine: nodes.NodeTopology, rows: Sequence[Allocation]) -> AllocatedHolding:
-    """Read allocation rows of one machine back into masks.
+    """Convert DRA allocation results on one node to device indexes and bitmasks.
 
-    Raises
-    ------
-    ClaimError
-        A row names another pool or a device that the machine does not have.
+    Raises `ClaimError` if a result names another pool, or a device that the node does not have.
     """
     by_name = published(machine)
     gpus: dict[int, int] = {}
@@ -180,9 +171,9 @@ def published(machine: nodes.NodeTopology) -> dict[str, Device]:
 
 
 def partitions_of(gpu: Gpu) -> Iterator[Partition]:
-    """Yield the partitions that a GPU can be cut into, in the order in which first fit had better take them.
+    """Yield all possible MIG partitions of a GPU, in the order that suits a first-fit allocator.
 
-    Small profiles come first, each with its best start first; a GPU that is not in MIG mode has none.
+    Small profiles come first, each with its best start first. A GPU that is not in MIG mode has none.
     """
     if gpu.mig_enabled:
         for profile in sorted(gpu.model.mig, key=lambda p: (p.memory_slices, p.compute, p.profile_id)):

@@ -4,35 +4,35 @@ import math
 from dataclasses import dataclass
 
 MEMORY_BITS = 8
-"""Bits that a mask has for the memory slices of a GPU; see `GpuModel.slices_per_bit`."""
+"""The number of bits for memory slices in a MIG slice mask; see `GpuModel.slices_per_bit`."""
 
 MEDIA_BIT = 1 << MEMORY_BITS
-"""Bit beside the eight memory slices of a GPU: its one media engine, which ``+me`` and full-size partitions hold."""
+"""The bit of a MIG slice mask for the GPU's single media engine, which ``+me`` and full-size partitions hold."""
 
 ENGINES_SHIFT = 4
-"""Cards whose memory takes four bits have room for four more: the media engines of each slice."""
+"""On GPUs whose memory needs only four mask bits, the offset of four more bits for per-slice media engines."""
 
 WHOLE_GPU_MILLI = 1000
 """A whole GPU in milli-shares; shared GPUs are requested in this unit."""
 
 BESIDE = ","
-"""Joins the profiles of partitions that are on one GPU together; no profile has it in its name."""
+"""The separator between MIG profiles that are requested on the same GPU. No profile name contains it."""
 
 PARTITION_MARK = "-mig-"
-"""In the name of a partition, after that of its GPU."""
+"""The separator after the GPU's name in a MIG partition's device name."""
 
 SIMULATED_BRAND = "Simulated"
-"""The attribute ``brand`` of GPUs that the driver simulates. A device has no spare attribute: 32 is the API's limit."""
+"""The ``brand`` of simulated GPUs. They cannot get an attribute of their own, because the API's limit of 32 is reached."""
 
 
 def whole_name(device: str) -> str:
-    """Return the name of the GPU of a partition, and of any other device its own."""
+    """Return the parent GPU's name for a MIG partition, and any other device name unchanged."""
     return device.partition(PARTITION_MARK)[0]
 
 
 @dataclass(frozen=True, slots=True)
 class Engines:
-    """What a partition has of its GPU beside memory; all zero when unknown."""
+    """The numbers of multiprocessors, copy engines and media engines in a MIG partition. All are zero if unknown."""
 
     multiprocessors: int = 0
     copy: int = 0
@@ -91,7 +91,7 @@ class MigProfile:
 
 
 VOLTA, AMPERE = 7, 8
-"""First numbers of their compute capabilities."""
+"""The major CUDA compute capability of each GPU generation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,12 +126,9 @@ class GpuModel:
         return next((p for p in self.mig if p.name == name), None)
 
     def layouts(self, profiles: str) -> dict[int, tuple[int, ...]]:
-        """Return where a GPU can hold a profile, or several joined by `BESIDE`, best first.
+        """Return the ways to lay out MIG `profiles`, joined by `BESIDE`, on one GPU, best first.
 
-        Returns
-        -------
-        dict of int to tuple of int
-            The slices of all partitions together, and those of each.
+        The result maps each combined slice mask to the masks of the individual partitions.
         """
         layouts: dict[int, tuple[int, ...]] = {0: ()}
         for name in profiles.split(BESIDE):
@@ -143,7 +140,7 @@ class GpuModel:
         return layouts
 
     def precedes(self, generation: int) -> bool:
-        """Return whether the model is known to be from before a generation, such as `AMPERE`."""
+        """Return whether the model is older than a GPU generation such as `AMPERE`. False if its generation is unknown."""
         return bool(self.compute_capability) and int(self.compute_capability.partition(".")[0]) < generation
 
     @property
@@ -167,17 +164,18 @@ class GpuModel:
 
     @property
     def has_engine_per_slice(self) -> bool:
-        """Return whether partitions hold media engines of their own slices, and some hold those of all slices, or none.
+        """Whether each MIG slice has its own media engines, of which a profile may take its own, all or none.
 
-        So it is on cards of four compute slices with graphics, where ``+me.all`` leaves room for ``-me`` alone.
+        This is the case on graphics cards with four compute slices, where only ``-me`` profiles fit next to
+        ``+me.all``.
         """
         varied = any("+me.all" in profile.name or "-me" in profile.name for profile in self.mig)
         return varied and self._memory_end() <= ENGINES_SHIFT * self.slices_per_bit
 
     def slices(self, profile: MigProfile, start: int) -> int:
-        """Return the `memory_bits` of a partition as a mask, with `MEDIA_BIT` where it holds the media engine.
+        """Return the bitmask of the memory slices and media engines that a MIG partition at `start` occupies.
 
-        Where each slice has engines of its own, bits from `ENGINES_SHIFT` on are those.
+        `MEDIA_BIT` is the shared media engine. Per-slice engines use the bits from `ENGINES_SHIFT` on.
         """
         own, whole = sum(1 << bit for bit in self.memory_bits(profile, start)), profile.compute == self.compute_slices
         media = MEDIA_BIT if "+me" in profile.name or whole else 0
@@ -212,8 +210,8 @@ class Gpu:
     shareable : bool
         May be given out in milli-shares (consumable capacity).
     device_name : str
-        Name in ResourceSlices where it is not the one of `index`: that of another driver, or of a GPU that kept its name
-        when those before it went away.
+        The name in ResourceSlices, if it does not follow from `index`: another driver chose it, or the index changed
+        when other GPUs disappeared.
     addressing_mode : str
         ``HMM``, ``ATS`` or ``None``; "" when unknown.
     """
@@ -238,7 +236,7 @@ class Gpu:
 
     @property
     def divisible(self) -> bool:
-        """Whether it is published for several allocations at a time; a GPU in MIG mode is cut into partitions instead."""
+        """Whether several claims can share the GPU. A GPU in MIG mode is partitioned instead."""
         return self.shareable and not self.mig_enabled
 
     def partition_name(self, profile: MigProfile, start: int) -> str:
@@ -291,13 +289,13 @@ class Nic:
 
     @property
     def device_name(self) -> str:
-        """Device name in ResourceSlices, where interface names are no DNS labels."""
+        """The NIC's device name in ResourceSlices. The interface name cannot be used, because it is not a DNS label."""
         return self.kept_name or f"nic-{self.index}"
 
 
 @dataclass(frozen=True, slots=True)
 class Accelerator:
-    """Another PCI accelerator (FPGA, TPU, ...), counted by `kind`; `kept_name` as for NICs."""
+    """A non-GPU PCI accelerator, such as an FPGA or TPU, requested by `kind`. `kept_name` overrides its device name."""
 
     index: int
     kind: str

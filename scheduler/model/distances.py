@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class Distance(IntEnum):
-    """Nearest first, so that ``min`` picks the nearest."""
+    """The PCIe and NUMA distance between two devices on a node. Lower values are nearer."""
 
     PIX = 1
     """Behind one PCIe switch."""

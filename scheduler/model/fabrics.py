@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from scheduler.common import lazy_imports
 from scheduler.model.nodes import NodeTopology
 
-with lazy_imports.deferred():  # the live scheduler makes no graphs
+with lazy_imports.deferred():  # The live scheduler builds no graphs.
     import networkx as nx
 
 NODE_LEVEL = "node"
@@ -17,11 +17,11 @@ NODE_LEVEL = "node"
 
 
 class FabricError(ValueError):
-    """The fabric contradicts itself; the message names the domain and the remedy."""
+    """Raised for an inconsistent topology tree. The message names the offending domain."""
 
 
 class Fabric:
-    """Domains as a tree of any depth with named levels and branches of unequal depth.
+    """A cluster's topology as a tree of domains, with named levels. Branches may differ in depth.
 
     Parameters
     ----------
@@ -44,11 +44,9 @@ class Fabric:
 
     @property
     def root(self) -> str:
-        """Return the coarsest domain."""
         return next(str(v) for v, degree in self.graph.in_degree() if degree == 0)
 
     def level(self, domain: str) -> str:
-        """Return the level name of a domain."""
         return str(self.graph.nodes[domain]["level"])
 
     def children(self, domain: str) -> list[str]:
@@ -56,7 +54,7 @@ class Fabric:
         return list(self.graph.successors(domain))
 
     def parent(self, domain: str) -> str | None:
-        """Return the domain above, None for the root."""
+        """Return a domain's parent, or None for the root."""
         return next((str(v) for v in self.graph.predecessors(domain)), None)
 
     def path(self, domain: str) -> tuple[str, ...]:
@@ -91,14 +89,14 @@ class Fabric:
         return {fabric_id: tuple(names) for fabric_id, names in members.items()}
 
     def nodes(self) -> Iterator[NodeTopology]:
-        """Yield the machines depth-first, children in insertion order: the rank order of the fleet."""
+        """Yield the cluster's nodes depth-first, with children in insertion order. Ranks are assigned in this order."""
         for vertex in nx.dfs_preorder_nodes(self.graph, self.root):
             if self.level(vertex) == NODE_LEVEL:
                 yield self.graph.nodes[vertex]["topology"]
 
 
 def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[str]], levels: Sequence[str]) -> Fabric:
-    """Build a fabric from one path per node.
+    """Build the topology tree from each node's list of enclosing domains, such as its block and rack.
 
     Parameters
     ----------
@@ -183,7 +181,7 @@ def _check_uuids(fabric: Fabric) -> None:
 
 
 def _why_no_tree(graph: "nx.DiGraph[str]") -> str:
-    """Say which domain breaks the tree."""
+    """Return a phrase that explains why a graph is not a tree: it is empty, or has a cycle, two parents or two roots."""
     if not graph:
         return "it has no domains"
     for vertex, degree in graph.in_degree():

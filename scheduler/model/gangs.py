@@ -10,16 +10,15 @@ from typing import Literal
 from scheduler.model import causes, node_admission, requests
 
 ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
-"""Published attributes on which all devices of a gang can agree."""
+"""The device attributes that can be required to match across all devices of a gang."""
 
 
 @dataclass(frozen=True, slots=True)
 class TopologyConstraint:
-    """Levels of the fabric that pods must, or had better, share one domain of.
+    """The topology levels at which pods must, or should, share one domain.
 
-    `required` and `preferred` are level names of the fabric ("" for none). A required level is a promise: all
-    pods in one domain of it. A preferred level only orders the candidates. Roles of a gang that name the same group in
-    `together` ("" for none) share one domain.
+    With `required`, all pods must be in one domain of that level. `preferred` only orders the candidates. Roles with
+    the same group name in `together` share one domain. "" means unset.
     """
 
     required: str = ""
@@ -44,7 +43,7 @@ class Segment:
 
 
 def nested(layers: Iterable[tuple[str, int]]) -> Segment | None:
-    """Return segments within segments, each given as level and size, the largest first; None without any."""
+    """Build a nested `Segment` from (level, size) pairs, outermost first; return None if there are none."""
     segment = None
     for level, size in reversed(tuple(layers)):
         segment = Segment(size, level, segment)
@@ -61,13 +60,13 @@ class Spread:
 
 @dataclass(frozen=True, slots=True)
 class Followers:
-    """Pods like their leader, `count` for each, that are made when it has a node, and go to its domain of `level`.
+    """Pods that a controller creates only after a leader pod has a node, and for which capacity must be planned.
 
-    With level "" they are `count` for the whole role, and go anywhere. The role may end before they come: it starts also
-    where the fleet could never hold them all.
+    Each leader gets `count` followers in its domain of `level`. With level "", `count` is for the whole role and they
+    may run anywhere. The role may finish before they arrive, so it starts even if the cluster could never hold both.
 
-    With `asks`, those of a lone leader ask for that, on the nodes that are open to their leader. The leader then starts
-    also where the fleet could never hold them.
+    Followers have the leader's request, unless a single leader sets another in `asks`. They then use the leader's node
+    constraints, and the leader starts even if the cluster could never hold them.
     """
 
     level: str
@@ -77,40 +76,40 @@ class Followers:
 
 @dataclass(frozen=True, slots=True)
 class Apart:
-    """No domain of `level` may hold pods of two gangs that name the same `group` here."""
+    """Anti-affinity between gangs: no domain of `level` may hold pods of two gangs with the same `group`."""
 
     level: str
     group: str
 
 
 DISKS = "disks of class "
-"""Begins the `Balance.group` of pods that need storage of their node; messages quote such a group."""
+"""The prefix of `Balance.group` for pods that need node-local storage. Messages quote such a group."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Balance:
-    """The pods of all gangs that name one `group` here share the domains of `level` by a rule.
+    """A topology spread or anti-affinity rule over `level`, which counts the pods of all gangs with the same `group`.
 
     Attributes
     ----------
     most : int
-        Pods of the group in one domain; 0 for any number.
+        The maximum number of matching pods in one domain, or 0 for no limit.
     skew : int
-        How many more pods than the emptiest domain any other may have; 0 for any number.
+        ``maxSkew``, or 0 for no limit.
     tainted : bool
-        Domains count as empty ones also where the pods tolerate no node.
+        Whether nodes with untolerated taints count too, as with ``nodeTaintsPolicy: Ignore``.
     soft : bool
-        It is a wish: without another place the pods break it.
+        Whether the rule is only a preference.
     there : tuple of (str, int)
-        Domains with the pods that count too and are of no gang with the rule, sorted.
+        By domain, sorted, the number of matching pods that belong to no gang with this rule.
     counted : tuple of Admission
-        Nodes whose domains count, as one value; () for those that the first role's pods may have.
+        One value that selects the eligible nodes, or () for the nodes that the first role may use.
     wanted : int
-        Domains that have to be there. While there are fewer, the emptiest one counts as one without pods.
+        ``minDomains``. With fewer eligible domains, the global minimum is 0.
     for_roles : tuple of str
-        The roles of its own gang whose pods it counts; () for all.
+        The roles of this gang that the rule matches, or () for all.
     source : Source
-        `LOCAL_DISKS` where it stands for the free disks of each node, and no pod has asked for it.
+        `LOCAL_DISKS` if the rule models the nodes' free disks and was not written by a user.
     """
 
     level: str
@@ -126,7 +125,7 @@ class Balance:
     source: causes.Source = causes.Source.NONE
 
     def is_for(self, role: str) -> bool:
-        """Return whether it counts the pods of a role."""
+        """Return whether this rule applies to the pods of a role."""
         return not self.for_roles or role in self.for_roles
 
 
@@ -140,17 +139,17 @@ class RolesApart:
 
 @dataclass(frozen=True, slots=True, order=True)
 class LabelRule:
-    """How the pods of some `roles` of a gang share the values of a node `label` that is no level.
+    """An affinity, anti-affinity or spread rule among a gang's `roles`, over a node label that is not a topology level.
 
     Attributes
     ----------
     kind : str
-        ``apart``: no two pods of one role share a value, or no pods of two roles. ``together``: all have one value.
-        ``even``: no value that gets pods has more than `skew` above the emptiest.
+        ``apart``: no two pods of the single role, or no pods of the two different roles, share a label value.
+        ``together``: all pods share one value. ``even``: topology spread with a ``maxSkew`` of `skew`.
     there : tuple of (str, int)
-        All values that ``even`` compares, sorted, with the pods of others that count too.
+        For ``even``, all eligible values, sorted, each with its number of matching pods outside the gang.
     wanted : int
-        As in `Balance`.
+        ``minDomains``.
     """
 
     label: str
@@ -163,20 +162,20 @@ class LabelRule:
 
 @dataclass(frozen=True, slots=True, order=True)
 class Replica:
-    """What a gang serves that is one of the replicas of an inference pool.
+    """A gang's membership in an inference pool as one of its replicas.
 
     Attributes
     ----------
     pool : str
-        The pool, as people read it: ``InferencePool ml/chat``.
+        The pool's display name, such as ``InferencePool ml/chat``.
     stage : str
-        Part of the work that its pods do (``prefill``, ``decode``); "" for all of it.
+        The part of the work that it does, such as ``prefill`` or ``decode``, or "" for all of it.
     spread : bool
-        Whether it is kept apart from others of its stage; not where its pods say themselves how they are spread.
+        Whether Muster spreads the replicas of this stage. False if the pods have their own spread rules.
     warm : int
-        So many replicas of the stage, those that have run longest, never leave for gangs of higher priority, nor are they moved.
+        How many of the stage's longest-running replicas are never preempted or moved.
     unit : str
-        Replicas with the same one hand their work to each other only; "" for all replicas without any.
+        Replicas pass work only to others with the same unit. "" is the default unit.
     """
 
     pool: str
@@ -188,7 +187,7 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A domain of the fleet, by name, that another program has chosen for `count` consecutive ranks of a role."""
+    """Pins `count` consecutive pods of a role to the named domain, for example as assigned by Kueue."""
 
     domain: str
     count: int
@@ -196,9 +195,9 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """A set of equal pods of a gang: same request, same constraint.
+    """A group of identical pods in a gang, with one request and one set of constraints.
 
-    `places` are for all pods of the role, in the order of ranks, or () if their places are ours to choose.
+    `places` pins all of them to domains, in rank order, or is () if the scheduler chooses.
     """
 
     name: str
@@ -212,7 +211,7 @@ class Role:
 
     @property
     def segments(self) -> tuple[Segment, ...]:
-        """Return the segment and those in it, the largest first; () without any."""
+        """The role's nested segments, outermost first, or ()."""
         layers, segment = [], self.segment
         while segment is not None:
             layers.append(segment)
@@ -220,7 +219,7 @@ class Role:
         return tuple(layers)
 
     def places_of(self, indices: Iterable[int]) -> tuple[Place, ...]:
-        """Return the places of some pods of the role, by their index in it."""
+        """Return the domain pins of the role's pods at `indices`, or () if the role is not pinned."""
         if not self.places:
             return ()
         each = [place.domain for place in self.places for _ in range(place.count)]
@@ -228,80 +227,79 @@ class Role:
 
 
 def in_runs(domains: Iterable[str]) -> tuple[Place, ...]:
-    """Return the places of pods whose domains are given one by one."""
+    """Run-length encode one domain name per pod into `Place` entries."""
     return tuple(Place(domain, len(tuple(same))) for domain, same in itertools.groupby(domains))
 
 
 @dataclass(frozen=True, slots=True)
 class Gang:
-    """Pods that start together or not at all.
+    """A set of pods that start together or not at all.
 
     Attributes
     ----------
     roles : tuple of Role
-        In rank order: ranks run through the first role's pods, then the second's.
+        In rank order. Ranks number the first role's pods, then the second's, and so on.
     min_member : int
-        Pods that must be placed for the gang to start; 0 means all of them. Pods above the minimum are taken from
-        the end of the rank order when room is short.
+        The number of pods needed to start, or 0 for all. If capacity is short, the highest ranks are left out.
     priority : int
         Higher goes first.
     expected_s : float
-        Run time that the submitter declared, for back-fill; 0 when unknown.
+        The declared run time, or 0 if unknown.
     decision_id : str
-        Ties every record of this gang together, from the gateway to the device.
+        A correlation ID for all records of this gang, from the gateway to the device.
     within : str
-        Name of a domain of the fleet that all pods must be in, because another program has decided so; "" for any.
+        A domain to which another program has confined all pods, or "".
     movable : bool
-        Its pods are made anew when they are deleted, so that it can be put elsewhere while it runs.
+        Whether a controller recreates deleted pods, so that the gang can be restarted elsewhere.
     apart : Apart or None
-        Other gangs beside which it may not be.
+        Anti-affinity to other gangs.
     waits_in_place : bool
-        It is not evicted now because it has lost pods: it has a grace period, or its controller decides whether it starts anew.
+        Do not evict it for having lost pods: it is in a grace period, or its controller decides about restarts.
     restart_is_futile : bool
-        A restart would not place the missing pods, whatever its requests say: those of running pods leave out
-        their volumes and the anti-affinity of others.
+        A restart would not place the missing pods, even if the requests suggest so. The requests of running pods omit
+        their volumes and other pods' anti-affinity.
     stateful : bool
-        Each pod finds the volumes of the one that had its rank, which may tie it to that one's domain.
+        A replacement pod inherits the volumes of its rank, which may tie it to the old pod's domain.
     separate_gpus : bool
-        Its pods with shares would like GPUs that no other pod of it has.
+        Its pods with fractional GPUs prefer not to share a GPU with each other.
     protected_pods : int
-        Of a gang that is not `preemptible` only so many first pods have to stay, beside its minimum; 0 means all.
+        If it is not `preemptible`, only this many first pods, and at least its minimum, are protected. 0 means all.
     preempts : bool
-        Others may leave or move to make room for it.
+        Whether other gangs may be preempted or moved for it.
     balances : tuple of Balance
-        Rules that its pods share with those of other gangs, sorted.
+        Spread and anti-affinity rules that also count other gangs' pods, sorted.
     roles_apart : tuple of RolesApart
-        Roles that share no domain, sorted.
+        Anti-affinity between its roles, sorted.
     alike : tuple of str
-        Attributes, of `ATTRIBUTES`, of which all its GPUs and NICs have the same value.
+        The `ATTRIBUTES` that must be equal on all its GPUs and NICs.
     template : str
-        What other gangs of its tenant have in common with it that are made in the same way; "" if there is nothing.
+        Identifies the tenant's gangs that are created in the same way, for run time estimates, or "".
     replica : Replica or None
-        What it serves. Only wishes follow from that, so it starts wherever it would start without.
+        Its inference pool. This adds only placement preferences, and never prevents a start.
     pod_priority : int or None
-        What its pods themselves say where another program gave the gang another priority: kube-scheduler reads the pods.
+        The priority in its pod specs, which kube-scheduler uses, if another program gave the gang a different one.
     top_priority : int or None
-        That of its most important pod, one without devices too, where it is above `priority`.
+        The highest priority of any of its pods, including those without devices, if that is above `priority`.
     label_rules : tuple of LabelRule
-        Sorted.
+        Inter-pod rules over labels that are not topology levels, sorted.
     serves : bool
-        Whether it runs until somebody ends it, as a replica of a Deployment does. Other work says nothing of its run time.
+        Whether it runs until it is deleted, like a Deployment's replica. Other jobs' run times do not predict its own.
     resident : bool
-        Whether it is made for one node, as the pod of a DaemonSet is. It can't start elsewhere, so its equals leave first.
+        Whether it is tied to one node, like a DaemonSet's pod. Other gangs of its priority are preempted first.
     guaranteed : bool
-        Whether it may hold only what is its tenant's own: all such gangs together stay within the nominal quota.
+        Whether it may not borrow. A tenant's guaranteed gangs together must fit in its nominal quota.
     parents : tuple of str
-        The gangs of its workload among whose `Followers` its pods may count, the nearest first. The followers of a later
-        stage of a JobSet have two: that stage, and the first.
+        The gangs of its workload whose `Followers` it may be, nearest first. The followers of a later JobSet stage have
+        two: that stage and the first.
     time_limit_s, soft_limit_s : float
-        The hard and the soft time limit that it sets itself; 0 for none. See `time_limits.TimeLimits`.
+        Its own hard and soft time limits, or 0 for none. See `time_limits.TimeLimits`.
     policy : str
-        The ScoringPolicy that its workload names; "" for that of its tenant, or of the cluster.
+        The ScoringPolicy that its workload selects, or "" for the tenant's or the cluster's.
 
     Raises
     ------
     ValueError
-        The gang contradicts itself; the message names gang, role and field.
+        The fields are inconsistent. The message names the gang, the role and the field.
     """
 
     name: str
@@ -343,7 +341,7 @@ class Gang:
             raise ValueError(f"gang {self.name}: {problem}")
 
     def follows(self, leader: str) -> bool:
-        """Return whether it is a later stage of the gang with that name."""
+        """Return whether this gang's pods are followers, or a later stage, of the gang named `leader`."""
         return leader in self.parents
 
     @property
@@ -358,24 +356,24 @@ class Gang:
 
     @property
     def groups(self) -> tuple[tuple[Role, ...], ...]:
-        """Return the roles of each group that share a domain, without groups of one role."""
+        """The groups of two or more roles that must share a domain, by `TopologyConstraint.together`."""
         names = dict.fromkeys(role.constraint.together for role in self.roles)
         each = (tuple(role for role in self.roles if role.constraint.together == name) for name in names if name)
         return tuple(roles for roles in each if len(roles) > 1)
 
     @property
     def has_pod_rules(self) -> bool:
-        """Return whether its places depend on those of other pods, its own included. The engine does not know these rules."""
+        """Whether the gang has spread, affinity or anti-affinity rules between pods, which the engine does not enforce."""
         return bool(self.balances or self.roles_apart or self.label_rules)
 
     @property
     def in_pods(self) -> int:
-        """Return the priority that kube-scheduler sees."""
+        """The priority in the gang's pod specs, which kube-scheduler uses and which may differ from `priority`."""
         return self.priority if self.pod_priority is None else self.pod_priority
 
     @property
     def as_victim(self) -> int:
-        """Return the priority that another gang has to exceed for which this one leaves: all its pods leave with it."""
+        """The priority that a preemptor must exceed: the highest of the gang and its pods, as all are evicted together."""
         return self.priority if self.top_priority is None else max(self.priority, self.top_priority)
 
     @property
@@ -393,7 +391,7 @@ class Gang:
 
 
 def _problems(gang: Gang) -> Iterator[str]:
-    """Yield what is wrong with a gang, one sentence each."""
+    """Yield a message for each validation error in a gang."""
     if not gang.roles or any(role.count < 1 for role in gang.roles):
         yield "every gang needs roles, each with a count of at least 1"
     if len({role.name for role in gang.roles}) != len(gang.roles):
@@ -409,7 +407,7 @@ def _problems(gang: Gang) -> Iterator[str]:
 
 
 def _role_problems(role: Role) -> Iterator[str]:
-    """Yield what is wrong with a role."""
+    """Yield a message for each validation error in a role."""
     pods, whole = role.count, f"count {role.count}"
     for segment in role.segments:
         if segment.size < 1 or pods % segment.size:
@@ -425,7 +423,7 @@ def _role_problems(role: Role) -> Iterator[str]:
 
 
 def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
-    """Return a gang for which some domains of the fleet, by name, are closed beside those that were; `only` for one role."""
+    """Return `gang` with the named nodes or domains added to its exclusions, for all roles or just the role `only`."""
     names = frozenset(domains)
     if not names:
         return gang
@@ -442,12 +440,12 @@ def _closed(role: Role, names: frozenset[str]) -> Role:
 
 
 def with_nodes(gang: Gang, change: Callable[[node_admission.Admission], node_admission.Admission]) -> Gang:
-    """Return a gang with other nodes for all its roles."""
+    """Return `gang` with `change` applied to the node constraints of every role."""
     return replace(gang, roles=tuple(replace(role, request=role.request.with_nodes(change)) for role in gang.roles))
 
 
 def first(gang: Gang, pods: int) -> Gang:
-    """Return a gang with only so many of its pods, the first ones by rank."""
+    """Return `gang` reduced to its first `pods` pods by rank."""
     roles, left = [], pods
     for role in gang.roles:
         count = min(role.count, left)
@@ -460,7 +458,7 @@ def first(gang: Gang, pods: int) -> Gang:
 
 
 def left(gang: Gang, ranks: Collection[int]) -> Gang:
-    """Return what runs of a gang: some of its pods, without the rules by which their places were chosen."""
+    """Return `gang` reduced to the pods in `ranks`, without its roles' segments, spread limits and pins."""
     counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
     roles = tuple(
         replace(role, count=counts[role.name], segment=None, spread=None, places=())
@@ -471,5 +469,5 @@ def left(gang: Gang, ranks: Collection[int]) -> Gang:
 
 
 def single(name: str, pod: requests.PodRequest, **gang_fields: object) -> Gang:
-    """Return a gang of one pod, the form in which a lone pod is placed."""
+    """Build the one-pod gang that represents a standalone pod."""
     return Gang(name=name, roles=(Role("pod", 1, pod),), **gang_fields)  # type: ignore[arg-type]

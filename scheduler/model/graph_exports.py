@@ -6,7 +6,7 @@ from typing import Any
 from scheduler.common import lazy_imports
 from scheduler.model import fabrics, node_graphs, nodes
 
-with lazy_imports.deferred():  # the live scheduler makes no graphs
+with lazy_imports.deferred():  # The live scheduler builds no graphs.
     import networkx as nx
 
 SHAPES = {"gpu": "box", "nic": "cds", "accelerator": "box", "nvswitch": "hexagon", "numa": "house", "node": "box"}
@@ -34,7 +34,7 @@ def fabric_json(source: fabrics.Fabric) -> str:
 
 
 def _summary(source: fabrics.Fabric) -> "nx.DiGraph[str]":
-    """Replace the machines by what a reader wants to know of them."""
+    """Return a copy of the topology tree in which each node has only its machine model, GPU count and GPU models."""
     tree: nx.DiGraph[str] = nx.DiGraph()
     for vertex, data in source.graph.nodes(data=True):
         tree.add_node(vertex, kind=data["level"], **_facts(data.get("topology")))
@@ -56,7 +56,6 @@ def _json(graph: "nx.Graph[str]") -> str:
 
 
 def _dot(graph: "nx.Graph[str]", name: str) -> str:
-    """Return a graph in DOT."""
     arrow = "->" if graph.is_directed() else "--"
     lines = [f"{'digraph' if graph.is_directed() else 'graph'} {_quote(name)} {{"]
     for vertex, data in graph.nodes(data=True):

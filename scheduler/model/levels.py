@@ -1,4 +1,4 @@
-"""Which node labels are levels of the tree of domains, in which order, and what people call them.
+"""The node labels that define topology levels, with the levels' order and names.
 
 References
 ----------
@@ -33,32 +33,32 @@ FINE = (
     "accelerator.topograph.run/sub-domain",
     "nvidia.com/gpu.clique",
 )
-"""Coarsest first; labels that no node has make no level. What administrators name goes between `COARSE` and `FINE`."""
+"""Standard topology labels, coarsest first. Custom labels go between `COARSE` and `FINE`, and unused ones are skipped."""
 
 CLIQUE = "nvidia.com/gpu.clique"
-"""Multi-node NVLink domain ``clusterUUID.cliqueId``; what the GPUs themselves say goes before the label."""
+"""The label of a multi-node NVLink domain, ``clusterUUID.cliqueId``. The value that the GPUs report overrides it."""
 
 NODE_POOL, TPU_TOPOLOGY = "cloud.google.com/gke-nodepool", "cloud.google.com/gke-tpu-topology"
-"""On GKE a pool of nodes with the second label is one TPU slice, and workloads name it by the first.
+"""On GKE, a node pool with the label `TPU_TOPOLOGY` is one TPU slice, which workloads select by `NODE_POOL`.
 
-Other pools are no level by themselves: they cut across zones and racks.
+Other node pools are not a topology level, because they span zones and racks.
 """
 
 OF_CLOUDS = frozenset(
     (NODE_POOL, *(key for key in FINE if key.startswith(("cloud.google.com/", "topology.k8s.aws/", "oci."))))
 )
-"""Labels that come with the nodes of a cloud. While their pool is scaled to zero, no node has them."""
+"""Topology labels that cloud providers set. No node has them while the node pool is scaled to zero."""
 
 NVLINK_LEVEL = "nvlink-domain"
 HOSTNAME = "kubernetes.io/hostname"
-"""The last level of many Kueue Topologies: the node itself, which is a level anyhow."""
+"""The last level of many Kueue Topologies. It maps to the node level, which always exists."""
 
 NO_CLUSTER = "00000000-0000-0000-0000-000000000000"
-"""What NVML reports where NVLink ends with the machine."""
+"""The cluster UUID that NVML reports for a GPU outside any multi-node NVLink fabric."""
 
 
 def merge(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
-    """Merge several orders of labels, coarsest first, with the conventions; earlier orders win where two disagree.
+    """Merge several coarse-to-fine lists of topology labels with the built-in ones. Earlier lists win conflicts.
 
     Examples
     --------
@@ -84,14 +84,14 @@ def _insert(merged: list[str], key: str, place: int) -> None:
 
 
 def _ahead(merged: Sequence[str], finer: Sequence[str], default: int) -> int:
-    """Return the place of the coarsest of some finer labels."""
+    """Return the lowest index in `merged` of any label in `finer`, or `default`."""
     return min((merged.index(key) for key in finer if key in merged), default=default)
 
 
 def names(keys: Sequence[str]) -> dict[str, str]:
-    """Return the level of every label: the part behind the last ``/``, or the whole key where two would be the same.
+    """Map each topology label to its level name: the part after the last ``/``, or the whole key if that is ambiguous.
 
-    A label with the name of a level that always exists gets a prefix.
+    A label called ``node`` or ``cluster`` gets a prefix, because those levels always exist.
 
     Examples
     --------
@@ -107,7 +107,7 @@ def names(keys: Sequence[str]) -> dict[str, str]:
 
 
 def spellings(named: Mapping[str, str]) -> dict[str, str]:
-    """Return the level of everything that users may write: its name, its label and the short form where only one has it."""
+    """Map every accepted spelling of a level to its name: the name, the label key, and the key's suffix if unambiguous."""
     short: dict[str, list[str]] = {}
     for key, level in named.items():
         short.setdefault(key.rpartition("/")[2], []).append(level)
@@ -117,7 +117,7 @@ def spellings(named: Mapping[str, str]) -> dict[str, str]:
 
 
 def domain(machine: nodes.NodeTopology, labels: Mapping[str, str], key: str) -> str:
-    """Return the domain of a node at the level of a label, "" for none."""
+    """Return a node's value for the topology label `key`, or "". For the NVLink clique, the GPUs' own fabric ID wins."""
     if key != CLIQUE:
         return labels.get(key, "")
     fabrics = {gpu.fabric_id for gpu in machine.gpus}

@@ -1,6 +1,6 @@
-"""The names by which Muster, users and other controllers find each other in the API.
+"""The labels, annotations and other names that Muster uses in the Kubernetes API.
 
-`make reference` makes docs/reference/annotations.md of the docstrings that have the field ``Kind``.
+`make reference` generates docs/reference/annotations.md from the docstrings that have the field ``Kind``.
 """
 
 import re
@@ -415,7 +415,7 @@ Values: `node/device=UUID`, separated by commas
 """
 
 NO_DRIVER = "scheduler.muster.dev"
-"""Stands for the driver in a config that only the scheduler reads: drivers pass over those of others."""
+"""The driver name for opaque claim configuration that only the scheduler reads. Drivers ignore other drivers' config."""
 
 TERM = "muster.dev/term"
 """The term of the last leader that worked on an unfinished placement. It keeps an earlier leader from writing to the
@@ -438,7 +438,7 @@ Values: `0`
 """
 
 KUBE_SCHEDULER = "muster-kube-scheduler"
-"""The `schedulerName` of the chart's own kube-scheduler, which asks the extender."""
+"""The `schedulerName` of the chart's own kube-scheduler, which calls Muster's extender."""
 
 OWNED = "muster.dev/owned"
 """Keeps kube-scheduler from allocating a device that only Muster may allocate. The chart values `ownership` and
@@ -451,11 +451,11 @@ Values: none; the effect is `NoSchedule`
 """
 
 OWNED_POLICY = "muster-owned"
-"""The ValidatingAdmissionPolicy that does the same for schedulers which ignore device taints."""
+"""The ValidatingAdmissionPolicy that protects Muster's devices from schedulers which ignore device taints."""
 
 DISRUPTED = "DisruptionTarget"
 EVICTED_BY = "Muster: "
-"""Condition of pods that are about to be deleted, and how its message begins where it is Muster that evicts."""
+"""The condition of pods that are about to be deleted, and the prefix of its message when Muster evicts them."""
 
 EVICTED = "muster.dev/Evicted"
 """Records why Muster evicts the pod. Muster also sets the condition `DisruptionTarget`, but Kubernetes can overwrite
@@ -468,10 +468,10 @@ Values: an eviction reason such as `PreemptedByPriority`
 """
 
 CLAIM_FINALIZER = "resource.kubernetes.io/delete-protection"
-"""Must be on a claim before its allocation; kube-controller-manager takes it off after the last use."""
+"""The finalizer that a claim needs before allocation. kube-controller-manager removes it after the last use."""
 
 CLAIM_TEMPLATE = re.compile(r"muster-(?P<count>[1-9][0-9]{0,2})-(?P<device_class>[a-z0-9][a-z0-9.-]*)")
-"""Name of a ResourceClaimTemplate for an extended resource, which the leader makes where a pod names it."""
+"""The name pattern of ResourceClaimTemplates for extended resources, which the leader creates when a pod needs one."""
 
 MANAGER = "muster-scheduler"
 """Field manager, Event reporter and user agent."""

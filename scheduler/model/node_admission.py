@@ -1,7 +1,7 @@
-"""Which nodes take a pod: its node selector, its required node affinity and the taints that it tolerates, as values.
+"""A pod's node constraints as values: node selector, node affinity and tolerations.
 
-The rules are those of kube-scheduler 1.37 (``component-helpers/scheduling/corev1``): a node is for the pod when it has all
-labels of the selector, fulfils one of the terms, and has no taint of effect NoSchedule or NoExecute that is not tolerated.
+The rules are those of kube-scheduler 1.37 (``component-helpers/scheduling/corev1``). A node must match the selector and
+one affinity term, and have no untolerated NoSchedule or NoExecute taint.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -14,19 +14,21 @@ Taint = tuple[str, str, str]
 
 
 def spelled(taint: Taint) -> str:
-    """Return a taint as kubectl writes it."""
+    """Format a taint as kubectl does."""
     key, value, effect = taint
     return f"{key}={value}:{effect}" if value else f"{key}:{effect}"
 
 
 AVOIDED = "muster.dev/avoided"
-"""Label that nodes of the fleet have where taints ask pods to go elsewhere if they can (``PreferNoSchedule``): the taints, with
-commas. Taints of effect ``NoExecute`` that some pod tolerates are among them. Older decision logs have ``true`` there.
+"""An internal node label with a comma-separated list of the taints that pods should avoid if possible.
+
+It has the ``PreferNoSchedule`` taints, and the ``NoExecute`` taints that some pod tolerates. In older decision logs its
+value is ``true``.
 """
 
 
 def avoided(taints: Iterable[Taint]) -> str:
-    """Return the value of `AVOIDED` for some taints.
+    """Format taints as the value of the `AVOIDED` label.
 
     >>> avoided([("team", "ml", "PreferNoSchedule"), ("old", "", "PreferNoSchedule")])
     'team=ml:PreferNoSchedule,old:PreferNoSchedule'
@@ -35,7 +37,10 @@ def avoided(taints: Iterable[Taint]) -> str:
 
 
 def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
-    """Return whether a node with a value of `AVOIDED` is for others rather than for pods with some tolerations."""
+    """Return whether a pod with `tolerations` should avoid a node whose `AVOIDED` label is `value`.
+
+    It should if a PreferNoSchedule taint is not tolerated, or a NoExecute taint is tolerated only for a limited time.
+    """
     if value == "true":
         return True
     for text in value.split(","):
@@ -48,36 +53,36 @@ def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
 
 
 SPREAD_OVER = "it has to be spread over "
-"""Begins the `Requirement.passing` of nodes that a topology spread closes."""
+"""The prefix of `Requirement.passing` for nodes that a topology spread constraint excludes."""
 
 NAME = "metadata.name"
-"""Field of a node that a term may ask for."""
+"""The node field that ``matchFields`` can select."""
 
 
 def gpus_of(node: str, gpus: Iterable[str]) -> str:
-    """Return how `Admission.closed` names some GPUs, or NICs, of a node whose others are open."""
+    """Format the `Admission.closed` entry that excludes only the named GPUs or NICs of a node."""
     return f"{node}/{','.join(sorted(gpus))}"
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Requirement:
-    """What one label of a node has to be, or its name where `field` is true.
+    """A node selector requirement on one label, or on the node's name if `field` is true.
 
     Attributes
     ----------
     operator : str
-        ``In``, ``NotIn``, ``Exists``, ``DoesNotExist``, ``Gt`` or ``Lt``; under any other no node is fit.
+        ``In``, ``NotIn``, ``Exists``, ``DoesNotExist``, ``Gt`` or ``Lt``. Any other matches no node.
     values : tuple of str
         Sorted.
     passing : str
-        Words for why it excludes nodes, if that may change, as other pods come and go; "" for what the pod asks of nodes
-        themselves. Messages quote them; code goes by `source`.
+        For a transient requirement, such as one that depends on other pods, the explanation that messages quote. "" for
+        the pod's own requirements.
     kept_by : tuple of tuple of str
-        For each value the gangs whose pods keep others off it: without them it is open. Empty for pods of no such gang.
+        For each excluded value, the gangs whose eviction would lift the exclusion. Empty if other pods cause it.
     volume : bool
-        Whether a volume of the pod can be used on such nodes only; the pod itself does not ask for it.
+        Whether it comes from the node affinity of one of the pod's volumes.
     source : Source
-        The rule that a `passing` one comes from.
+        The rule that a transient requirement comes from. Code branches on this, not on `passing`.
     """
 
     key: str
@@ -90,7 +95,7 @@ class Requirement:
     source: causes.Source = causes.Source.NONE
 
     def holds(self, value: str | None) -> bool:
-        """Return whether a node with this value is fit, None for a node without the label."""
+        """Return whether a node's label value satisfies the requirement. None stands for a missing label."""
         match self.operator:
             case "In":
                 return value is not None and value in self.values
@@ -123,21 +128,21 @@ class Requirement:
 
 
 def only(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
-    """Return the requirement of a rule that allows some nodes for now."""
+    """Build a transient requirement that allows only the named nodes, with `why` as its explanation."""
     return Requirement(NAME, "In", tuple(nodes), field=True, passing=why, source=source)
 
 
 def excluding(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
-    """Return the requirement of a rule that excludes some nodes for now."""
+    """Build a transient requirement that excludes the named nodes, with `why` as its explanation."""
     return Requirement(NAME, "NotIn", tuple(nodes), field=True, passing=why, source=source)
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Toleration:
-    """Taints that a pod puts up with; "" in `key` (with ``Exists``) or `effect` means any.
+    """A Kubernetes toleration. An empty `effect`, or an empty `key` with ``Exists``, matches all.
 
-    Under ``Gt`` and ``Lt`` the value of the taint is a whole number above or below the one here. A `timed` one has
-    ``tolerationSeconds``: the pod is evicted after them.
+    ``Gt`` and ``Lt`` compare the taint's value with `value` as integers. `timed` means that ``tolerationSeconds`` is
+    set.
     """
 
     key: str = ""
@@ -147,7 +152,6 @@ class Toleration:
     timed: bool = False
 
     def tolerates(self, taint: Taint) -> bool:
-        """Return whether it covers a taint."""
         key, value, effect = taint
         if (self.effect and self.effect != effect) or (self.key and self.key != key):
             return False
@@ -158,13 +162,13 @@ class Toleration:
         return self.operator == "Equal" and bool(self.key) and self.value == value
 
     def includes(self, other: "Toleration") -> bool:
-        """Return whether it covers every taint that another one covers."""
+        """Return whether this toleration matches every taint that `other` matches."""
         wider = self.operator == "Exists" or (self.operator, self.value) == (other.operator, other.value)
         return wider and self.key in ("", other.key) and self.effect in ("", other.effect)
 
 
 def tolerated_by_each(several: Sequence[Collection[Toleration]]) -> tuple[Toleration, ...]:
-    """Return the tolerations that hold for all of some askers, however each has written them; sorted.
+    """Intersect several lists of tolerations: return, sorted, the tolerations that every list has or subsumes.
 
     >>> wide, narrow = Toleration("xid", "Exists"), Toleration("xid", value="79")
     >>> tolerated_by_each([[wide], [narrow]]) == (narrow,), tolerated_by_each([[wide], []])
@@ -175,7 +179,7 @@ def tolerated_by_each(several: Sequence[Collection[Toleration]]) -> tuple[Tolera
 
 
 LIFECYCLE = "node.kubernetes.io/"
-"""Taints of this prefix say that a node is not well, or cordoned."""
+"""The prefix of the taints that Kubernetes puts on unhealthy or cordoned nodes."""
 
 ANYTHING = (Toleration(operator="Exists"),)
 """Tolerates every taint."""
@@ -183,20 +187,18 @@ ANYTHING = (Toleration(operator="Exists"),)
 
 @dataclass(frozen=True, slots=True, order=True)
 class Admission:
-    """What a pod says about its node; without anything it may go to every node that has no taint.
+    """The constraints on which nodes a pod may use. The default allows every untainted node.
 
     Attributes
     ----------
     selector : tuple of Requirement
-        All have to hold.
+        All of these must match.
     terms : tuple of tuple of Requirement
-        One has to hold whole, unless there are none; an empty one holds nowhere.
-    tolerations : tuple of Toleration
+        Required node affinity. If there are terms, one must match entirely. An empty term matches no node.
     closed : tuple of str
-        Domains of the fleet (nodes, racks, ...) by name, sorted, where it may not be, whatever their labels say; GPUs and
-        NICs that it may not have by `gpus_of`.
+        The sorted names of excluded nodes and domains, and of excluded GPUs and NICs in the format of `gpus_of`.
     preferred : tuple of (int, tuple of Requirement)
-        Weights of terms, sorted: a node is the better, the more weight the terms have that it fulfils whole.
+        Preferred node affinity, as sorted (weight, term) pairs.
     """
 
     selector: tuple[Requirement, ...] = ()
@@ -207,40 +209,40 @@ class Admission:
 
     @property
     def keys(self) -> frozenset[str]:
-        """Return the labels that it reads."""
+        """The node label keys that the selector and the affinity terms refer to."""
         terms = (*self.terms, *(term for _, term in self.preferred))
         every = (*self.selector, *(requirement for term in terms for requirement in term))
         return frozenset(requirement.key for requirement in every if not requirement.field)
 
     @property
     def lasting(self) -> "Admission":
-        """Return it without what comes and goes: taints, closed domains and other pods."""
+        """Only the permanent constraints, ignoring taints, excluded domains and requirements that come from other pods."""
         return Admission(self.written.selector, self.terms, ANYTHING)
 
     @property
     def written(self) -> "Admission":
-        """Return the selector and the required affinity as the pod's author wrote them, with its volumes' nodes."""
+        """Only the user's own node selector and required affinity, and the node affinity of the pod's volumes."""
         return Admission(tuple(each for each in self.selector if not each.passing), self.terms)
 
     def without_source(self, source: causes.Source) -> "Admission":
-        """Return it without the requirements of its selector that come from a source."""
+        """Return a copy without the selector requirements that come from `source`."""
         return replace(self, selector=tuple(each for each in self.selector if each.source is not source))
 
     def tolerates(self, taints: Iterable[Taint]) -> bool:
-        """Return whether all of some taints are tolerated."""
+        """Return whether every one of `taints` is tolerated."""
         return all(any(toleration.tolerates(taint) for toleration in self.tolerations) for taint in taints)
 
     def enters(self, taints: Collection[Taint]) -> bool:
-        """Return whether a pod may go to a node that some taints close to others: it names each that is not for users to set.
+        """Return whether a pod may use an unschedulable node: it tolerates all `taints`, and lifecycle taints by key.
 
-        A toleration of everything does not do: such pods would come back to the node from which they are drained.
+        A wildcard toleration is not enough, because such pods would return to the node that is being drained.
         """
         named = {toleration.key for toleration in self.tolerations}
         ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE))
         return bool(taints) and ours and self.tolerates(taints)
 
     def without(self, keys: Collection[str]) -> "Admission":
-        """Return it without what the selector asks of some labels."""
+        """Return a copy without the selector requirements on the label `keys`."""
         kept = tuple(requirement for requirement in self.selector if requirement.key not in keys)
         return self if len(kept) == len(self.selector) else replace(self, selector=kept)
 
@@ -253,7 +255,7 @@ class Admission:
 
 
 def _in_words(several: Sequence[Requirement]) -> Iterator[str]:
-    """Say requirements that all hold; that a label has to exist is said with what else is asked of it.
+    """Yield a phrase for each requirement, merging ``Exists`` into another requirement on the same label.
 
     >>> there, other = Requirement("zone", "Exists"), Requirement("zone", "NotIn", ("a", "b"))
     >>> list(_in_words([there, other])), list(_in_words([there, Requirement("zone", "In", ("c",))]))
@@ -270,7 +272,7 @@ def _in_words(several: Sequence[Requirement]) -> Iterator[str]:
 
 
 def common(several: Sequence[Admission]) -> Admission:
-    """Return what several pods say alike."""
+    """Return the required node constraints and tolerations that all of `several` have in common."""
     first, *rest = several
     selector = tuple(
         requirement for requirement in first.selector if all(requirement in other.selector for other in rest)
@@ -284,11 +286,11 @@ def common(several: Sequence[Admission]) -> Admission:
 
 
 EVERYWHERE = Admission(tolerations=ANYTHING)
-"""Every node will do, with whatever taints."""
+"""Constraints that allow every node, whatever its taints."""
 
 
 def _compares(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
-    """Compare whole numbers; what is none is never fit."""
+    """Evaluate ``Gt`` or ``Lt`` on integers. A missing or non-integer value never matches."""
     try:
         [other] = values
         difference = int(value or "") - int(other)

@@ -9,7 +9,7 @@ from itertools import pairwise
 from scheduler.common import lazy_imports
 from scheduler.model import devices, distances, nodes
 
-with lazy_imports.deferred():  # the live scheduler makes no graphs
+with lazy_imports.deferred():  # The live scheduler builds no graphs.
     import networkx as nx
 
 HOST = "host"
@@ -51,7 +51,7 @@ def _gpu(index: int) -> str:
 
 
 def _devices(machine: nodes.NodeTopology) -> Iterator[tuple[str, str, devices.Gpu | devices.Nic | devices.Accelerator]]:
-    """Yield vertex, kind and device of everything that is plugged in."""
+    """Yield the graph vertex name, the kind and the device for each GPU, NIC and accelerator of a node."""
     for gpu in machine.gpus:
         yield _gpu(gpu.index), "gpu", gpu
     for nic in machine.nics:
@@ -61,7 +61,7 @@ def _devices(machine: nodes.NodeTopology) -> Iterator[tuple[str, str, devices.Gp
 
 
 def _plug(wires: "nx.Graph[str]", vertex: str, place: distances.Position) -> None:
-    """Join a device to its switches, host bridge and NUMA node."""
+    """Add the edges from a device through its PCIe switches and host bridge to its NUMA node."""
     chain = [(vertex, "")]
     parts = place.pcie_switch.split("/") if place.pcie_switch else []
     for depth in range(len(parts), 0, -1):
@@ -75,7 +75,7 @@ def _plug(wires: "nx.Graph[str]", vertex: str, place: distances.Position) -> Non
 
 
 def _join_switches(wires: "nx.Graph[str]", machine: nodes.NodeTopology) -> None:
-    """Join GPUs to NVSwitches, links dealt out evenly; boards of switches among each other."""
+    """Add the NVSwitches to the graph, spreading each GPU's links evenly over its board, and connect the boards."""
     linked = sorted({gpu for link in machine.nvlinks for gpu in (link.a, link.b)})
     gbps = machine.nvlinks[0].gbps
     ports = max(link.links for link in machine.nvlinks)

@@ -7,19 +7,19 @@ from dataclasses import dataclass, replace
 from scheduler.model import devices, distances, node_admission, rails
 
 MAX_GPUS = 16
-"""GPUs of a node: node shapes tabulate 2**G sets."""
+"""The maximum number of GPUs in a node, because lookup tables cover all 2**G subsets."""
 
 MAX_NICS = 32
-"""NICs of a node: free NICs are a 32-bit mask."""
+"""The maximum number of NICs in a node, because the free NICs are a 32-bit mask."""
 
 
 class Links(enum.StrEnum):
-    """Where the links of a node come from, and so what a predicted bandwidth is worth."""
+    """The source of a node's link information, which determines how reliable a predicted bandwidth is."""
 
     STATED = "stated"
-    """Muster's driver has read them, or a simulated fleet names the machine model."""
+    """Muster's driver discovered the links, or a simulated cluster names the machine model."""
     ASSUMED = "assumed"
-    """They are those of the machine model with the same GPUs. Every figure that rests on them is shown as assumed."""
+    """The links come from the machine model with the same GPUs. Figures derived from them are shown as assumed."""
     UNKNOWN = "unknown"
     """No bandwidth is predicted. Placement still prefers devices and nodes that are close to each other."""
 
@@ -50,7 +50,7 @@ class NodeTopology:
     gpus, nics, accelerators : tuple
         The index of every device is its position here.
     nvlinks : tuple of NvLink
-        One entry for each linked pair; kept sorted, the lower GPU first.
+        One entry for each linked pair, sorted, with the lower GPU first.
     nvswitches : int
         NVSwitches inside the node; 0 when links are direct or absent, or the switches are elsewhere in the rack.
     numa_distances : tuple of tuple of int
@@ -63,12 +63,12 @@ class NodeTopology:
     driver_version, cuda_version : str
         Of the GPUs' driver, as strict semantic versions; "" when unknown.
     taints : tuple of Taint
-        Those that keep off pods that do not tolerate them, sorted.
+        The NoSchedule and NoExecute taints, sorted.
     resources : tuple of (str, int)
-        What else it has a number of for pods, sorted by name: ephemeral storage, huge pages, extended resources.
+        Other allocatable resources, sorted by name: ephemeral storage, huge pages, extended resources.
     links : Links
     network_mb_s : int
-        What each GPU is assumed to send to other nodes, MB/s; 0 where `nics` tell, or nothing does.
+        The assumed inter-node bandwidth of each GPU in MB/s, or 0 if it follows from `nics` or is unknown.
 
     Raises
     ------
@@ -120,7 +120,7 @@ class NodeTopology:
         return tuple(map(tuple, gbps))
 
     def islands(self) -> tuple[tuple[int, ...], ...]:
-        """Return the NVLink islands: GPUs that reach each other over NVLinks, lowest GPU first; lone GPUs are none.
+        """Return the groups of two or more GPUs that are connected by NVLink, ordered by their lowest GPU index.
 
         Examples
         --------
@@ -141,18 +141,17 @@ class NodeTopology:
 
     @property
     def has_rails(self) -> bool:
-        """Whether the ports of the NICs were read, so that `rails` pairs them with the GPUs.
+        """Whether the NICs' port state was discovered, so that `rails` can pair NICs with GPUs.
 
-        Machine models, and the slices and decision logs of earlier releases, say nothing of ports. There distance alone
-        decides: the scheduler has to agree with the ``rail`` that such a driver publishes, and logs have to replay.
+        Machine models, and the slices and decision logs of earlier releases, have no port state. They are paired by
+        distance alone, to match the ``rail`` that such a driver publishes and to keep logs replayable.
         """
         return any(nic.link_layer or nic.link_down for nic in self.nics)
 
     def nearest_nic(self, gpu: int) -> int | None:
-        """Return the NIC that is the ``rail`` of a GPU, or None if no NIC has a link.
+        """Return the index of the NIC that is paired with a GPU (its ``rail``), or None if no NIC has a link.
 
-        Without `has_rails` it is the nearest NIC; of equally near ones the one that the GPU's turn among its equals
-        gives, so that GPUs share evenly.
+        Without `has_rails` this is the nearest NIC. Equally near NICs are assigned round-robin.
         """
         if self.has_rails:
             return next((nic.index for nic in rails.paired(self.gpus[gpu], self.gpus, self.nics)), None)
@@ -164,13 +163,13 @@ class NodeTopology:
         return near[len(rivals) % len(near)]
 
     def numa_neighbours(self, a: int, b: int) -> bool:
-        """Return whether two different NUMA nodes are as near as any: on one socket, or at the least SLIT distance."""
+        """Return whether two NUMA nodes share a socket or, without socket data, are nearest neighbours by SLIT distance."""
         if max(a, b) < len(self.sockets):
             return self.sockets[a] == self.sockets[b]
         return self._is_nearest(a, b) or self._is_nearest(b, a)
 
     def _is_nearest(self, a: int, b: int) -> bool:
-        """Return whether no NUMA node is nearer to a than b by SLIT distance; firmware may not be symmetric about it."""
+        """Return whether NUMA node `b` has the lowest SLIT distance from `a`. Firmware tables can be asymmetric."""
         if max(a, b) >= len(self.numa_distances):
             return False
         row = self.numa_distances[a]
@@ -178,7 +177,7 @@ class NodeTopology:
 
 
 def _problems(node: NodeTopology) -> Iterable[str]:
-    """Yield what is wrong with a node, one sentence each."""
+    """Yield a message for each validation error in a node."""
     if not node.name:
         yield "the name is empty"
     for field in ("cpu_milli", "memory_mib", "nvswitches", "max_pods"):
@@ -198,7 +197,7 @@ def _problems(node: NodeTopology) -> Iterable[str]:
     for field in ("nics", "accelerators"):
         if len({d.device_name for d in getattr(node, field)}) != len(getattr(node, field)):
             yield f"{field}: two have one name"
-    models = {id(gpu.model): gpu.model for gpu in node.gpus}.values()  # fewer than GPUs
+    models = {id(gpu.model): gpu.model for gpu in node.gpus}.values()  # Deduplicate by identity, which is cheap.
     # Each GPU with static partitions has a MIG table of its own.
     products = {replace(model, mig=(), compute_slices=0) for model in models}
     if len({model.name for model in products}) != len(products):
@@ -213,7 +212,7 @@ def _problems(node: NodeTopology) -> Iterable[str]:
 
 
 def _link_problems(node: NodeTopology) -> Iterable[str]:
-    """Yield what is wrong with the NVLinks."""
+    """Yield a message for each validation error in a node's NVLinks."""
     pairs = [(link.a, link.b) for link in node.nvlinks]
     if len(set(pairs)) != len(pairs):
         yield "nvlinks: a pair of GPUs occurs twice"
@@ -225,7 +224,7 @@ def _link_problems(node: NodeTopology) -> Iterable[str]:
 
 
 def _numa_problems(node: NodeTopology) -> Iterable[str]:
-    """Yield what is wrong with the NUMA layout."""
+    """Yield a message for each validation error in a node's NUMA layout."""
     size = len(node.numa_distances)
     if any(len(row) != size for row in node.numa_distances):
         yield f"numa_distances: not a square matrix of {size} rows"

@@ -1,7 +1,8 @@
-"""Names under which programs other than Muster give out GPUs and other accelerators.
+"""The extended resources and DRA drivers through which other programs provide GPUs and other accelerators.
 
 The scheduler, the DRA driver and `doctor` all recognize another owner of a node's devices by these two lists. They name
-accelerators one by one: the same vendors also serve NICs (`nvidia.com/hostdev`, `vpc.amazonaws.com/efa`) and NVLink domains
+accelerators one by one: the same vendors also serve NICs (`nvidia.com/hostdev`, `vpc.amazonaws.com/efa`) and NVLink
+domains
 (`compute-domain.nvidia.com`), which may share a node with Muster.
 """
 
@@ -47,14 +48,14 @@ DEPLOY_DRIVER = "nvidia.com/gpu.deploy.dra-driver"
 """
 
 DEPLOY_MIG_MANAGER = "nvidia.com/gpu.deploy.mig-manager"
-"""The same for the operator's MIG manager, which would reconfigure the GPUs under Muster's pods."""
+"""The node label that enables the GPU Operator's MIG manager, which would reconfigure GPUs that Muster's pods use."""
 
 _RESOURCE = re.compile("|".join(GPU_RESOURCES))
 _DRIVER = re.compile("|".join(GPU_DRIVERS))
 
 
 def is_gpu_resource(name: str) -> bool:
-    """Return whether a device plugin gives out GPUs or other accelerators, or parts of them, as this extended resource."""
+    """Return whether an extended resource is a device plugin's GPU or other accelerator, or a part of one."""
     return _RESOURCE.fullmatch(name) is not None
 
 
@@ -64,5 +65,5 @@ def is_other_gpu_driver(driver: str) -> bool:
 
 
 def handing_over(label: str) -> str:
-    """Return the labels that take a part of the GPU Operator off a node for Muster, as `kubectl label` takes them."""
+    """Return the `kubectl label` arguments that disable a GPU Operator component and the MIG manager on a node."""
     return f"{label}=false {DEPLOY_MIG_MANAGER}=false"

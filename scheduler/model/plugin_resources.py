@@ -1,10 +1,11 @@
 """The accelerators that device plugins advertise as extended resources, and a node's machine model from its labels.
 
-A device plugin tells only a number for each resource. Product, links and NVLink domain follow from the node's labels.
+A device plugin only reports a count for each resource. Product, links and NVLink domain are derived from node labels.
 
 References
 ----------
-The labels of NVIDIA's GPU feature discovery, AMD's and Intel's node labellers and GKE; the instance types of AWS, Azure,
+The labels of NVIDIA's GPU feature discovery, AMD's and Intel's node labellers and GKE; the instance types of AWS,
+Azure,
 Google Cloud and OCI.
 """
 
@@ -30,7 +31,7 @@ WHOLE = (
     "aws.amazon.com/neurondevice",
     "google.com/tpu",
 )
-"""Resources that count whole accelerators, unless the node's labels say that they count slices."""
+"""The resources that count whole accelerators, unless the node's labels indicate time slicing or MIG."""
 
 MIG = "nvidia.com/mig-"
 SHARED = ".shared"
@@ -39,7 +40,7 @@ PARTS = r"nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]am
 """Resources that count partitions, time slices or cores."""
 
 PATTERN = "|".join((*(name.replace(".", "[.]") for name in WHOLE), PARTS))
-"""All of them, in the syntax that Python and CEL share. NICs (EFA, RDMA) are not among them."""
+"""A regular expression for all accelerator resources, valid in Python and CEL. It excludes NICs (EFA, RDMA)."""
 
 NVIDIA_PRODUCT = "nvidia.com/gpu.product"
 INSTANCE_TYPE = "node.kubernetes.io/instance-type"
@@ -83,7 +84,7 @@ def is_accelerator(resource: str) -> bool:
 
 
 def accelerators(amounts: Iterable[tuple[str, int]]) -> Amounts:
-    """Return the accelerators among the extended resources of a pod or node, without those of which it has none."""
+    """Filter (resource, count) pairs to the accelerator resources with a positive count."""
     return tuple((resource, count) for resource, count in amounts if count > 0 and is_accelerator(resource))
 
 
@@ -106,7 +107,7 @@ def physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
     if not (plain or shared or parts):
         return next((counts[name] for name in WHOLE if counts.get(name, 0) > 0), 0)
     count = labels.get("nvidia.com/gpu.count", "")
-    if count.isdecimal() and int(count) and not _partition(labels):  # else the label counts the partitions too
+    if count.isdecimal() and int(count) and not _partition(labels):  # Otherwise the label counts partitions too.
         in_slices = shared or parts or _is_time_sliced(labels, counts)
         return int(count) if in_slices else min(plain, int(count))
     per_gpu = slices_per_gpu(labels)
@@ -157,7 +158,7 @@ def product(labels: Labels) -> devices.GpuModel:
 
 
 def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:
-    """Return a node with so many GPUs, without CPU, memory and labels.
+    """Build the topology of a device-plugin node from its labels and GPU count, without CPU, memory and labels.
 
     It is assumed to have the links and NICs of the machine model that `names.MACHINE_MODEL` names, or else of the only
     one with these GPUs. Without such a model its links are unknown.
@@ -193,28 +194,28 @@ def _template(kind: str) -> nodes.NodeTopology:
 
 
 def model_name(resource: str, product_name: str) -> str:
-    """Return what a scheduler's fleet calls the GPUs of a device plugin, so that only requests for its resource get them.
+    """Prefix a GPU product name with its device-plugin resource, so that only requests for that resource match it.
 
-    The form is fixed: decision logs have it.
+    The format must not change, because decision logs store it.
     """
     return f"{resource}:{product_name}"
 
 
 @functools.lru_cache(maxsize=1024)
 def resource_of(model: str) -> str:
-    """Return the resource in a `model_name`; "" for the name of any other GPU model."""
+    """Return the device-plugin resource prefix of a GPU model name, or "" if it has none."""
     resource, colon, _ = model.partition(":")
     return resource if colon and resource in WHOLE else ""
 
 
 def is_plugin_node(node: nodes.NodeTopology) -> bool:
-    """Return whether the kubelet chooses the devices of a node: their indices are then only a way to count them."""
+    """Return whether a node's accelerators come from a device plugin. The kubelet then picks them, so indexes only count."""
     if node.gpus:
         return bool(resource_of(node.gpus[0].model.name))
     return bool(node.accelerators) and is_accelerator(node.accelerators[0].kind)
 
 
 def part_of_gpu(resource: str) -> Fraction:
-    """Return what a slice counts in a quota of GPUs: a MIG partition its part, any other one whole, as in a ResourceQuota."""
+    """Return the quota cost of one unit of a resource in GPUs: a fraction for MIG, and otherwise 1, as in a ResourceQuota."""
     is_partition = resource.startswith(MIG)
     return gpu_models.part_of_gpu(resource.removeprefix(MIG).removesuffix(SHARED)) if is_partition else Fraction(1)

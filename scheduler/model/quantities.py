@@ -12,7 +12,7 @@ _SMALL = {"n": Fraction(1, 10**9), "u": Fraction(1, 10**6), "m": Fraction(1, 100
 
 
 class QuantityError(ValueError):
-    """The text is no quantity."""
+    """Raised for text that is not a valid Kubernetes quantity."""
 
 
 def parse(text: str | int) -> Fraction:
@@ -34,7 +34,7 @@ def parse(text: str | int) -> Fraction:
 
 @functools.lru_cache(maxsize=4096)
 def _parse(text: str) -> Fraction:
-    """The same few are read again and again."""
+    """Parse a quantity. This is cached, because the same few values recur constantly."""
     match = _PATTERN.fullmatch(text)
     if match is None:
         raise QuantityError(f"{text!r} is not a quantity")
@@ -65,7 +65,10 @@ def of_mib(size: int) -> str:
 
 
 def is_positive(amount: object) -> bool:
-    """Return whether an amount of a stored object is above zero; the API server accepts exponents too large to compute with."""
+    """Return whether a stored quantity is above zero.
+
+    An unparsable one counts as positive, because the API server accepts exponents that are too large to compute with.
+    """
     try:
         return parse(str(amount)) > 0
     except ValueError:

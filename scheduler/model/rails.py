@@ -22,18 +22,15 @@ def address_order(device: devices.Gpu | devices.Nic) -> tuple[int, str, int]:
 
 
 def rails(nics: Sequence[devices.Nic]) -> list[devices.Nic]:
-    """Return the NICs of the best grade in the order of their addresses; none if no NIC has a link."""
+    """Return the NICs for collective traffic, by PCI address: the fastest ones with a link, preferring RDMA."""
     best = min(map(grade, nics), default=None)
     return sorted((nic for nic in nics if grade(nic) == best and not nic.link_down), key=address_order)
 
 
 def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices.Nic]) -> list[devices.Nic]:
-    """Return the rails of a GPU in the order of their addresses; empty only if the node has no rails.
+    """Return the NICs that `gpu` should use, by PCI address, given all the node's `gpus` and `nics`.
 
-    Parameters
-    ----------
-    gpus, nics : sequence
-        All of the node.
+    The nearest fast NICs are divided evenly among equally near GPUs. The result is empty only if no NIC has a link.
     """
     every = rails(nics)
     if not every:
@@ -46,7 +43,7 @@ def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices
         for other in sorted(gpus, key=address_order)
         if distances.between(other, near[0]) == distance and _nearest(other, every, fabric) == near
     ]
-    # A NIC that lost its link or its speed keeps its turn, so that the other GPUs keep their NICs.
+    # A NIC that lost its link or speed keeps its slot, so that the other GPUs keep their NICs.
     alike = [nic for nic in nics if (nic.rdma, nic.link_layer) == (near[0].rdma, near[0].link_layer)]
     alike = sorted((nic for nic in alike if distances.between(gpu, nic) == distance), key=address_order)
     keeps_turns = len(near) % len(peers) != 0 and (len(alike) % len(peers) == 0 or len(peers) % len(alike) == 0)
@@ -58,7 +55,7 @@ def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices
 
 
 def _nearest(gpu: devices.Gpu, every: Sequence[devices.Nic], fabric: str) -> list[devices.Nic]:
-    """Return the rails nearest to a GPU. Of equally near ones, a front-end NIC on another link layer is none."""
+    """Return the NICs nearest to a GPU. At equal distance, those on the link layer `fabric` beat front-end NICs."""
     keys = [(distances.between(gpu, nic), nic.link_layer != fabric) for nic in every]
     best = min(keys)
     return [nic for nic, key in zip(every, keys, strict=True) if key == best]

@@ -1,4 +1,4 @@
-"""Why a gang was refused: the reasons that Events, metrics and HTTP answers share, and how amounts are written."""
+"""Rejections and their reason codes, shared by Events, metrics and HTTP responses, and helpers to format amounts."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -10,7 +10,7 @@ from scheduler.model.causes import SOON, Cause, Source, walk
 from scheduler.model.requests import ResourceKind
 
 PARTITION_SETS = " partition sets"
-"""Ends the `Rejection.resource` of several partitions that have to be on one GPU."""
+"""The suffix of `Rejection.resource` for several MIG partitions that must be on one GPU."""
 
 CALLED = {
     ResourceKind.ADDRESSES: "a free ",
@@ -18,7 +18,7 @@ CALLED = {
     ResourceKind.CAPACITY: "the ",
     ResourceKind.PARTS: "",
 }
-"""What `called` puts before the subject of a resource."""
+"""The words that `called` puts before each kind of resource."""
 
 
 class Reason(Enum):
@@ -190,34 +190,34 @@ class Reason(Enum):
 
 
 SCARCE = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.PODS, Reason.RESOURCE})
-"""What a fleet that is too small has too little of."""
+"""The reasons that report a shortage of a plain countable resource."""
 
 SHORTAGES = SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
-"""Reasons which say that the fleet has too little free."""
+"""All reasons that report too little free capacity."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """A refusal as a value: what blocked, where it came nearest, what is missing. `refusal_messages` words it.
+    """The reason why a gang cannot be placed, with the closest domain and its shortage. `refusal_messages` formats it.
 
     Attributes
     ----------
     gang : str
-        Its name; "" until `of` gives a finding about some pods to their gang.
+        The gang's name, or "" until `of` sets it.
     level : str
-        Level at which a domain had to be found, "" for the whole fleet.
+        The level at which a domain was needed, or "" for the whole cluster.
     nearest : str
-        The domain that comes nearest, "" when no domain has the device at all.
+        The domain that comes closest to fitting, or "" if no domain has the device.
     missing : int
-        How many units of `resource` the nearest domain lacks.
+        How many units of `resource` that domain lacks.
     resource : str
-        What is missing: ``"pods"``, ``"GPUs"``, ``"milli-CPU"``, ...
+        The unit of `missing`, such as ``"pods"``, ``"GPUs"`` or ``"milli-CPU"``.
     permanent : bool
-        True when the empty fleet could not hold the gang either: waiting does not help.
+        Whether the gang would not fit in an empty cluster either, so that waiting does not help.
     causes : tuple of Cause
-        What else is known, in the order in which users read it.
+        Further details, in the order in which they are shown.
     confined : bool
-        True when only places count that were chosen for the gang beforehand: the fleet may have room elsewhere.
+        Whether only preassigned domains were searched, so that the cluster may have capacity elsewhere.
     """
 
     gang: str
@@ -231,47 +231,47 @@ class Rejection:
     confined: bool = False
 
     def of(self, gang: gangs.Gang, permanent: bool = False) -> "Rejection":
-        """Return it as the refusal of a gang."""
+        """Return a copy with the name of `gang` and the given `permanent` flag."""
         return Rejection(
             gang.name, self.reason, self.level, self.nearest, self.missing, self.resource, permanent, self.causes
         )
 
     def lacking_as(self, other: "Rejection") -> "Rejection":
-        """Return it with the nearest domain of another one, and what is missing there."""
+        """Return a copy with the nearest domain and the shortage taken from `other`."""
         return replace(self, nearest=other.nearest, missing=other.missing, resource=other.resource)
 
     def preceded_by(self, *causes: Cause) -> "Rejection":
-        """Return it with more causes before its own."""
+        """Return a copy with `causes` prepended."""
         return replace(self, causes=causes + self.causes) if causes else self
 
     def followed_by(self, *causes: Cause) -> "Rejection":
-        """Return it with more causes after its own."""
+        """Return a copy with `causes` appended."""
         return replace(self, causes=self.causes + causes) if causes else self
 
     def replacing(self, old: Cause, *new: Cause) -> "Rejection":
-        """Return it with other causes in the place of one, if it has that."""
+        """Return a copy in which the cause `old`, if present, is replaced by `new`."""
         return replace(self, causes=tuple(each for own in self.causes for each in (new if own == old else (own,))))
 
     def without(self, *causes: Cause) -> "Rejection":
-        """Return it without some causes."""
+        """Return a copy with `causes` removed."""
         return replace(self, causes=tuple(own for own in self.causes if own not in causes))
 
     def fact(self, reason: str, name: str) -> Any:
-        """Return a fact of its first cause with a reason; None without such a cause."""
+        """Return the fact `name` of the first cause whose code is `reason`, or None."""
         return next((cause.fact(name) for cause in self.causes if cause.reason == reason), None)
 
     def comes_from(self, source: Source) -> bool:
-        """Return whether one of its causes is a constraint from a source."""
+        """Return whether any cause, including nested ones, has the given constraint source."""
         return any(cause.source is source for cause in walk(self.causes))
 
     @property
     def ends_soon(self) -> bool:
-        """Return whether enough is about to be free."""
+        """Whether a cause shows that enough capacity is about to become free, for example from terminating pods."""
         return any(cause in SOON for cause in self.causes)
 
 
 def amount(number: int, resource: str) -> str:
-    """Return a number with a `Rejection.resource`; the names of extended resources stay as they are.
+    """Format an amount of a `Rejection.resource` for users. Extended resource names are not changed.
 
     >>> amount(1, "GPUs"), amount(1, "pod slots"), amount(1, "example.com/nics")
     ('1 GPU', '1 pod slot', '1 example.com/nics')
@@ -293,7 +293,7 @@ def amount(number: int, resource: str) -> str:
         case ResourceKind.OWN_NODE:
             return f"{counted(number, 'node')} without another of its pods"
         case ResourceKind.ADDRESSES | ResourceKind.DISK_USES:
-            return called(resource)  # their numbers only serve to say who may share, and count nothing that users know
+            return called(resource)  # These counts only model sharing, and mean nothing to users.
         case ResourceKind.CAPACITY:
             return f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of {called(resource)}"
         case ResourceKind.PARTS:
@@ -309,7 +309,7 @@ def amount(number: int, resource: str) -> str:
 
 
 def called(resource: str) -> str:
-    """Return a `Rejection.resource` without a number, in the words of users.
+    """Return the user-facing name of a `Rejection.resource`, without an amount.
 
     >>> called("addresses for port 80/TCP"), called("milli-CPU"), called("1g.10gb,4g.40gb partition sets")
     ('a free port 80/TCP', 'CPU', 'GPUs with capacity for the partitions 1g.10gb + 4g.40gb')
@@ -327,7 +327,7 @@ def _partitions(resource: str) -> str:
 
 
 def first(names: Sequence[str], most: int) -> str:
-    """Join the first of some names, where their number is said beside them or does not matter.
+    """Join the first `most` names, and add "..." if there are more.
 
     >>> first(["a", "b", "c"], 2), first(["a", "b"], 2)
     ('a, b, ...', 'a, b')
@@ -336,7 +336,7 @@ def first(names: Sequence[str], most: int) -> str:
 
 
 def some(names: Sequence[str], most: int) -> str:
-    """Join the first of some names and count the others.
+    """Join the first `most` names, and add the number of the others.
 
     >>> some(["a", "b", "c"], 2), some(["a", "b"], 2)
     ('a, b and 1 more', 'a, b')
@@ -345,7 +345,7 @@ def some(names: Sequence[str], most: int) -> str:
 
 
 def counted(number: int, singular: str, plural: str = "") -> str:
-    """Return a number with the words that follow it; without `plural`, several things get an "s".
+    """Format a number with a singular or plural phrase. The default plural adds an "s".
 
     >>> counted(1, "pod"), counted(0, "pod"), counted(2, "pod runs", "pods run")
     ('1 pod', '0 pods', '2 pods run')

@@ -1,4 +1,4 @@
-"""What one pod asks of one node."""
+"""A pod's resource and device requests, and synthetic resources that model ports, volumes and other node limits."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
@@ -9,7 +9,7 @@ from scheduler.model import devices, node_admission
 
 
 class RequestKind(Enum):
-    """How the GPUs of a pod are cut."""
+    """Whether a pod requests no GPU, a fraction of one, whole GPUs or MIG partitions."""
 
     CPU = "cpu"
     SHARE = "share"
@@ -23,19 +23,18 @@ DEVICE_ATTRIBUTES = ("gpu", "model", "numa", "pcie_root")
 
 @dataclass(frozen=True, slots=True, order=True)
 class DeviceConstraint:
-    """What the devices of one pod have to share, or must not share; a device without the attribute never suits.
+    """A DRA ``matchAttribute`` or ``distinctAttribute`` constraint. A device without the attribute never matches.
 
     Attributes
     ----------
     attribute : str
         One of `DEVICE_ATTRIBUTES`.
     distinct : bool
-        All devices differ in the attribute, instead of agreeing.
+        Whether all values must differ instead of being equal.
     gpus, nics : bool
-        Kinds of devices that it is about.
+        The kinds of device that it applies to.
     sets : int
-        The devices are dealt to so many equal sets, and those of one set agree: four GPUs and four NICs in four sets are
-        four pairs.
+        The number of equal groups within which devices must match. Four GPUs and four NICs in four sets are four pairs.
     """
 
     attribute: str
@@ -47,16 +46,10 @@ class DeviceConstraint:
 
 @dataclass(frozen=True, slots=True, order=True)
 class GpuPart:
-    """Some of the GPUs of a pod, all chosen among the same.
+    """A number of a pod's GPUs that have the same selection criteria.
 
-    Attributes
-    ----------
-    shared : bool
-        Only GPUs that can be divided suit, also where the pod's shares fill them.
-    models : tuple of str
-        Accepted GPU models, sorted; empty accepts any.
-    closed : tuple of str
-        GPUs that do not suit, as `node_admission.gpus_of` names them.
+    `shared` requires shareable GPUs, even if the pod's shares fill them. `models` are the accepted GPU models, sorted,
+    or empty for any. `closed` lists excluded GPUs in the format of `node_admission.gpus_of`.
     """
 
     count: int
@@ -66,70 +59,70 @@ class GpuPart:
 
 
 MAX_PARTS = 8
-"""Of one pod. What fits on a node is counted for every set of them."""
+"""The maximum number of `GpuPart` entries in a pod. The fit check enumerates all their subsets."""
 
 ONE_PER_NODE = "a node's "
-"""Resources whose names begin so: every node has one of each without saying so."""
+"""The prefix of synthetic resources of which every node implicitly has one."""
 
 OWN_NODE = f"{ONE_PER_NODE}pod of "
-"""Before the key of a gang whose pods get nodes of their own."""
+"""The prefix, followed by a gang's key, of the resource that keeps the gang's pods on separate nodes."""
 
 
 def one_per_node(name: str) -> str:
-    """Return the name of a resource of which every node has one, for pods that do not share a node with each other."""
+    """Return the name of a synthetic resource with one unit per node, so that pods which request it cannot share a node."""
     return f"{ONE_PER_NODE}{name}"
 
 
 VOLUMES = "volumes of "
-"""Resources whose names begin so: a node takes any number, unless it says how many."""
+"""The prefix of volume attachment resources, which are unlimited unless a node declares a limit."""
 
 UNBOUNDED = 1 << 30
 
 
 def volumes(driver: str) -> str:
-    """Return the name of the volumes that a storage driver can attach to a node, as a resource."""
+    """Return the name of the synthetic resource for a storage driver's volume attachments on a node."""
     return f"{VOLUMES}{driver}"
 
 
 ADDRESSES = "addresses for "
-"""Resources whose names begin so: every node has `MOST_ADDRESSES` for each port, of which a pod takes one or all."""
+"""The prefix of host port address resources. A node has `MOST_ADDRESSES` per port, and a pod takes one or all."""
 
 MOST_ADDRESSES = 64
 
 
 ALIKE = ", of which each node has "
-"""Resources whose names end so, with a number: every node has that many."""
+"""The separator in a synthetic resource name before the amount that every node implicitly has."""
 
 
 def devices_of_class(name: str, each: int) -> str:
-    """Return the name of devices that another driver publishes, equally many on each node, as a resource."""
+    """Return the name of the synthetic resource for another driver's DeviceClass, with `each` devices per node."""
     return f"devices of class {name}{ALIKE}{each}"
 
 
 PARTS = "parts of "
-"""Resources whose names begin so: the capacity of devices that pods share, of which the largest has `DEVICE_PARTS`."""
+"""The prefix of resources for the capacity of shared devices, scaled so that the largest device has `DEVICE_PARTS`."""
 
 DEVICE_PARTS = 1_000_000
 
 
 def parts_of(what: str, each: int) -> str:
-    """Return the name of a capacity of another driver's devices, or of such a device, as a resource."""
+    """Return the name of the synthetic resource for shares of another driver's device or capacity, with `each` per node."""
     return f"{PARTS}{what}{ALIKE}{each}"
 
 
 DISK_USES = "uses of disk "
 
 READERS = 1024
-"""Pods of one node that may read a disk together: more than any node has."""
+"""How many pods on one node may mount a disk read-only. It is more than any node can run."""
 
 
 def disk_use(disk: str, shared: bool) -> tuple[str, int]:
-    """Return what a pod takes of a disk that it names without a claim, as a resource; one that writes is alone on its node."""
+    """Return the synthetic resource request for an inline disk volume: one unit if `shared`, or all to exclude other pods."""
     return f"{DISK_USES}{disk}{ALIKE}{READERS}", 1 if shared else READERS
 
 
 class ResourceKind(Enum):
-    """What a resource counts, with the prefix of its name; the longer of two prefixes comes first."""
+    """The kinds of node resource, each with its name prefix as the value. Longer prefixes come first, for matching."""
 
     HOST_PORT = f"{ONE_PER_NODE}port "
     OWN_NODE = OWN_NODE
@@ -152,7 +145,7 @@ SINGLE = frozenset({ResourceKind.HOST_PORT, ResourceKind.OWN_NODE, ResourceKind.
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """What the name of a resource stands for; `per_node` is what every node has, where the name says so."""
+    """A parsed resource name. `per_node` is the amount on every node, if the name encodes one."""
 
     kind: ResourceKind
     subject: str
@@ -160,7 +153,7 @@ class Resource:
 
     @property
     def limit(self) -> str:
-        """Return `per_node` in words: the engine counts as if each node had as many as the richest."""
+        """A message suffix for `per_node`. It reads "at most", because the engine assumes the largest count on all nodes."""
         return "" if self.per_node is None else f", of which a node has at most {self.per_node}"
 
     def __str__(self) -> str:
@@ -181,25 +174,25 @@ def decoded(name: str) -> Resource:
 
 
 def canonical(name: str) -> str:
-    """Return the same name for the two resources that count one host port."""
+    """Map a host port resource to the name of its address resource, so both compare equal. Other names are unchanged."""
     what = decoded(name)
     return f"{ADDRESSES}port {what.subject}" if what.kind is ResourceKind.HOST_PORT else name
 
 
 def unstated(resource: str) -> int:
-    """Return how much of a resource a node has that says nothing of it."""
+    """Return the default amount of a resource on a node that does not declare it."""
     what = decoded(resource)
     by_kind = {ResourceKind.ADDRESSES: MOST_ADDRESSES, ResourceKind.VOLUMES: UNBOUNDED}
     return by_kind.get(what.kind, int(what.kind in SINGLE)) if what.per_node is None else what.per_node
 
 
 def host_port(port: int, protocol: str = "TCP") -> str:
-    """Return the name of a host port as a resource."""
+    """Return the name of the synthetic one-per-node resource for a host port."""
     return one_per_node(f"port {port}/{protocol}")
 
 
 def listening(port: int, protocol: str = "TCP", address: str = "") -> tuple[tuple[str, int], ...]:
-    """Return what a pod takes that listens on a host port: on one address of its node, or on all of them."""
+    """Return the synthetic resource requests that model a host port, bound to one address or to all."""
     addresses = f"{ADDRESSES}port {port}/{protocol}"
     if address in ("", "0.0.0.0"):
         return (host_port(port, protocol), 1), (addresses, MOST_ADDRESSES)
@@ -208,46 +201,44 @@ def listening(port: int, protocol: str = "TCP", address: str = "") -> tuple[tupl
 
 @dataclass(frozen=True, slots=True, order=True)
 class PodRequest:
-    """Resources and devices of one pod.
+    """The resources, devices and node constraints that one pod requests.
 
     Attributes
     ----------
-    cpu_milli, memory_mib : int
     gpus : int
-        Number of GPUs, or of MIG partitions where `mig` is set.
+        The number of GPUs, or of MIG partitions if `mig` is set.
     gpu_milli : int
-        Share of each GPU in milli; below 1000 only with ``gpus == 1`` or `gpu_parts`, and without `mig`.
+        The thousandths of each GPU. Below 1000 requires ``gpus == 1`` or `gpu_parts`, and no `mig`.
     mig : str
-        MIG profile name, "" for none. Several, joined by `devices.BESIDE`, are on one GPU and count as one in `gpus`.
+        A MIG profile, or "". Several profiles joined by `devices.BESIDE` share one GPU and count as one in `gpus`.
     nics : int
-        NICs held exclusively, chosen nearest to the GPUs.
+        The number of exclusive NICs, which are chosen nearest to the GPUs.
     gpu_models : tuple of str
-        Accepted GPU models, sorted; empty accepts any. A model named twice means the same as once, but makes another
-        request: the published measure of popularity compares pods as they are written.
+        The accepted GPU models, sorted, or empty for any. Duplicates change nothing but are preserved, because the
+        published measure of request popularity compares pods as they are written.
     accelerators : tuple of (str, int)
         Other accelerators by kind and count, sorted by kind.
     nodes : Admission
-        On which nodes it may be.
+        The node constraints.
     resources : tuple of (str, int)
-        Whatever else nodes have a number of, sorted by name, in the unit that the nodes use: ephemeral storage, huge
-        pages, extended resources, and a `host_port` each.
+        Other resources in the nodes' units, sorted by name: ephemeral storage, huge pages, extended resources and host
+        ports.
     caps : tuple of (str, int)
-        Levels, sorted, and how many pods of one role may be in one domain of each.
-    device_constraints : tuple of DeviceConstraint
+        By level, sorted, the maximum number of the role's pods in one domain.
     device_tolerations : tuple of Toleration
-        Taints of devices that it puts up with; every other tainted device is closed to it.
+        The tolerated device taints.
     alternatives : tuple of PodRequest
-        What will do as well, in the order of preference, when this request does not fit now.
+        Fallback requests in order of preference, for when this one does not fit.
     mixes : bool
-        Whether what is free may decide how many pods of a gang get each of the alternatives. Without it only
-        a fixed list of combinations is tried, as for the gangs of older decision logs.
+        Whether free capacity decides how many pods get each alternative. Otherwise only a fixed list of combinations is
+        tried, as older decision logs need.
     gpu_parts : tuple of GpuPart
-        All of its `gpus`, where it has shares of several or not the same ones suit for each. No two are the same GPU.
+        A breakdown of all `gpus` into distinct GPUs, if the pod has shares of several or they have different criteria.
 
     Raises
     ------
     ValueError
-        Names the field when the request contradicts itself.
+        The fields are inconsistent. The message names the field.
     """
 
     cpu_milli: int = 0
@@ -296,7 +287,6 @@ class PodRequest:
 
     @property
     def kind(self) -> RequestKind:
-        """Return how this request cuts GPUs."""
         if not self.gpus:
             return RequestKind.CPU
         if self.mig:
@@ -305,17 +295,17 @@ class PodRequest:
 
     @property
     def total_gpu_milli(self) -> int:
-        """Return GPU milli asked for in whole or in shares; 0 for MIG and CPU-only requests."""
+        """The total requested milli-GPUs, or 0 for MIG and CPU-only requests."""
         return 0 if self.mig else self.gpus * self.gpu_milli if self.gpus else 0
 
     def with_nodes(self, change: Callable[[node_admission.Admission], node_admission.Admission]) -> "PodRequest":
-        """Return it with other nodes, in each alternative too: what is said of a pod's node holds whichever it gets."""
+        """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""
         alternatives = tuple(each.with_nodes(change) for each in self.alternatives)
         return replace(self, nodes=change(self.nodes), alternatives=alternatives)
 
 
 def _constraint_problems(pod: PodRequest) -> Iterator[str]:
-    """Yield what can't be planned of a pod's device constraints, one sentence each."""
+    """Yield a message for each invalid or unsupported device constraint of a pod."""
     matching = [rule for rule in pod.device_constraints if not rule.distinct]
     for rule in pod.device_constraints:
         if rule.attribute not in DEVICE_ATTRIBUTES:

@@ -1,4 +1,4 @@
-"""For how long a gang runs at least and at most, and durations as people write them."""
+"""The minimum runtime and time limits of gangs, and parsing and formatting of durations."""
 
 import re
 from dataclasses import astuple, dataclass
@@ -14,16 +14,10 @@ REMEDY = "write a duration with units, such as 90m, 1h30m or 7d"
 
 @dataclass(frozen=True, slots=True)
 class TimeLimits:
-    """What an administrator sets for the cluster or a tenant. None inherits, and 0 is no limit.
+    """An administrator's run time limits for the cluster or a tenant. None inherits a value, and 0 disables it.
 
-    Attributes
-    ----------
-    min_runtime_s : float or None
-        A gang that has run for less is neither preempted nor moved.
-    soft_limit_s : float or None
-        One that has run for longer is the first victim when another gang waits.
-    limit_s : float or None
-        One that has run so long is evicted.
+    A gang is neither preempted nor moved before `min_runtime_s`. After `soft_limit_s` it is the first victim if another
+    gang waits. At `limit_s` it is evicted.
     """
 
     min_runtime_s: float | None = None
@@ -35,7 +29,7 @@ class TimeLimits:
             raise ValueError(f"time limits must be from 0 to {MAX_S} seconds, got {self}")
 
     def over(self, parent: "TimeLimits") -> "TimeLimits":
-        """Return these limits, with those of a parent where they inherit.
+        """Return these limits with each unset (None) value taken from `parent`.
 
         >>> TimeLimits(limit_s=0).over(TimeLimits(60, None, 3600))
         TimeLimits(min_runtime_s=60, soft_limit_s=None, limit_s=0)
@@ -51,7 +45,9 @@ NONE = TimeLimits()
 
 
 def duration_s(text: str) -> float:
-    """Return the seconds of a duration. A bare number is refused, but for 0: Slurm reads it as minutes, others as seconds.
+    """Parse a duration such as ``1h30m`` into seconds.
+
+    A bare number other than 0 is rejected, because Slurm reads it as minutes and other tools as seconds.
 
     >>> duration_s("1h30m"), duration_s("1.5d"), duration_s("0")
     (5400.0, 129600.0, 0.0)
@@ -70,7 +66,7 @@ def duration_s(text: str) -> float:
 
 
 def duration(seconds: float) -> str:
-    """Write seconds as `duration_s` reads them.
+    """Format seconds as a duration that `duration_s` can parse.
 
     >>> duration(5400), duration(0)
     ('1h30m', '0s')

@@ -19,7 +19,7 @@ UNLIMITED = sys.maxsize // 2  # leaves space for sums in 64-bit arrays
 
 @dataclass(frozen=True, slots=True)
 class SpreadCounter(Generic[Domain]):
-    """The matching pods in each eligible domain of one constraint.
+    """The number of matching pods in each eligible domain of a spread or anti-affinity constraint, with its limits.
 
     Attributes
     ----------
@@ -41,40 +41,43 @@ class SpreadCounter(Generic[Domain]):
 
     @property
     def fixed_limit(self) -> int:
-        """The limit that holds however full the other domains are. Below ``minDomains``, the global minimum stays 0."""
+        """The per-domain pod limit that does not depend on other domains: `max_pods`, or `max_skew` below ``minDomains``."""
         skew = self.max_skew if len(self.pods) < self.min_domains else 0
         return min(skew or UNLIMITED, self.max_pods or UNLIMITED)
 
     @property
     def limit(self) -> int:
-        """The most pods that a domain may have after it has received one."""
+        """The highest pod count that a domain may reach by receiving a pod, given the current global minimum."""
         return self.limit_at(self.minimum)
 
     def limit_at(self, minimum: int) -> int:
-        """Return the limit once the emptiest domain has so many pods."""
+        """Return the per-domain pod limit if the emptiest domain had `minimum` pods."""
         return min(minimum + self.max_skew, self.fixed_limit) if self.max_skew else self.fixed_limit
 
     def full(self, self_match: bool = True) -> list[Domain]:
-        """Return the domains that the filter refuses to the next pod, which counts only if it matches its own selector."""
+        """Return the domains that cannot take another pod. `self_match` is whether that pod matches its own selector."""
         limit = self.limit
         return [domain for domain, pods in self.pods.items() if pods + self_match > limit]
 
     def over_limit(self, domains: Iterable[Domain]) -> list[Domain]:
-        """Return those of some domains that are above the limit. Only the ones that received pods violate the constraint."""
+        """Return the `domains` whose pod count exceeds the limit.
+
+        Pass only domains that received pods, as others are exempt.
+        """
         limit = self.limit
         return [domain for domain in domains if domain in self.pods and self.pods[domain] > limit]
 
     def plus(self, added: Mapping[Domain, int]) -> Self:
-        """Return the counter with more pods. Those outside the eligible domains do not count."""
+        """Return a copy with the pod counts in `added` added, ignoring ineligible domains."""
         return replace(self, pods={domain: pods + added.get(domain, 0) for domain, pods in self.pods.items()})
 
     def including(self, domains: Iterable[Domain]) -> Self:
-        """Return the counter that also compares some other domains, which do not count towards ``minDomains``."""
+        """Return a copy in which `domains` are eligible too, with zero pods if new. They do not count for ``minDomains``."""
         pods = {**dict.fromkeys(domains, 0), **self.pods}
         return replace(self, pods=pods, min_domains=self.min_domains + len(pods) - len(self.pods))
 
     def filled(self, pods: int) -> Self:
-        """Return the counter after each of so many pods has gone to the emptiest domain, which raises the limit most."""
+        """Return a copy after adding `pods` pods one by one to the emptiest domain, which raises the limit the most."""
         if not (pods and self.pods):
             return self
         heap = sorted((count, domain) for domain, count in self.pods.items())

@@ -1,1 +1,1 @@
-"""Machine models: known types of node with their devices and links."""
+"""Machine models: a catalog of node types with their devices and links."""

@@ -1,13 +1,14 @@
-"""Real machines with their true link matrices, by kind: for simulated fleets, and for nodes whose links nobody publishes.
+"""A catalog of real GPU servers with their NVLink wiring, for simulations and for nodes that publish no links.
 
-CPU and memory are those of the vendor's own system or instance: hardware threads and all of the memory, less nothing
-for the operating system.
+CPU and memory are those of the vendor's reference system or instance: all hardware threads and all memory, with nothing
+reserved for the operating system.
 
 References
 ----------
 NVIDIA DGX-1, DGX-2, DGX A100, DGX H100/H200 and DGX B200 user guides (NVLink and NVSwitch counts, CPU, memory, NICs);
 NVIDIA NVLink and NVSwitch product pages (links per GPU); AWS EC2 P4d instance page; NVIDIA GB200 NVL72 reference
-architecture (18 compute trays of four GPUs in one NVLink domain). Link speeds are what ``nvidia-smi nvlink -s`` reports.
+architecture (18 compute trays of four GPUs in one NVLink domain). Link speeds are what ``nvidia-smi nvlink -s``
+reports.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -36,7 +37,7 @@ Links = Iterable[tuple[int, int, int]]
 
 
 def build(kind: str, name: str) -> nodes.NodeTopology:
-    """Return a machine of a kind, as a node called `name`.
+    """Build a node called `name` from the catalog's machine model `kind`.
 
     Raises
     ------
@@ -57,12 +58,9 @@ def build(kind: str, name: str) -> nodes.NodeTopology:
 def plain(
     name: str, gpus: int, model: devices.GpuModel | str, cpu_milli: int, memory_mib: int, machine: str = ""
 ) -> nodes.NodeTopology:
-    """Return a node with GPUs about whose wiring nothing is known, as in published traces.
+    """Build a node with identical GPUs and no link or PCIe information, as public traces describe nodes.
 
-    Parameters
-    ----------
-    model : GpuModel or str
-        A name that is no known product gives a model of that name without MIG.
+    A `model` name that is not in the catalog gives a GPU model of that name without MIG.
     """
     product = gpu_models.named(model) if isinstance(model, str) else model
     return nodes.NodeTopology(
@@ -87,11 +85,11 @@ def nvl72(rack: str, cluster_uuid: str, clique: int = 0) -> tuple[nodes.NodeTopo
 
 
 def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None) -> nodes.NodeTopology:
-    """Return a node whose publisher gives no links with those of its machine model, or with `Links.UNKNOWN`.
+    """Fill in a node's unpublished NVLinks from the matching machine model, or mark them as `Links.UNKNOWN`.
 
-    The machine model is the one that the label `names.MACHINE_MODEL` names, if it has as many GPUs; else the one with the same
-    GPUs, unless several are wired differently. GPUs are matched by position. The clique label gives the NVLink domain in
-    either case. No device is added, since the model's NICs can't be allocated. Nodes with links or without GPUs stay.
+    The label `names.MACHINE_MODEL` selects the model if the GPU counts agree. Otherwise the model with the same GPUs is
+    used, unless several are wired differently. GPUs are matched by index, and the clique label sets the NVLink domain.
+    The model's NICs are not added, because they cannot be allocated. A node with links or without GPUs is unchanged.
 
     Parameters
     ----------
@@ -128,7 +126,7 @@ def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None)
 
 @lru_cache(maxsize=256)
 def _twin(models: tuple[str, ...], kind: str) -> nodes.NodeTopology | None:
-    """Return the machine model of a name, or else the only one with these GPUs."""
+    """Return the catalog machine `kind` if its GPU count matches, else the unambiguous one with these GPUs, or None."""
     if kind in KINDS and len((named := build(kind, kind)).gpus) == len(models):
         return named
     every = (build(each, each) for each in KINDS)
@@ -137,16 +135,13 @@ def _twin(models: tuple[str, ...], kind: str) -> nodes.NodeTopology | None:
 
 
 def _mesh(gpus: int, links: int) -> Links:
-    """Return the same number of links between any two GPUs."""
+    """Return an all-to-all topology with `links` NVLinks between every pair of GPUs."""
     return tuple((a, b, links) for a, b in combinations(range(gpus), 2))
 
 
 @dataclass(frozen=True, slots=True)
 class _Design:
-    """How machines of one kind are built: the same for all but their names.
-
-    `links` are pairs of GPUs with the number of NVLinks between them.
-    """
+    """The hardware description from which nodes of one machine model are built. `links` has (GPU, GPU, NVLink count)."""
 
     model: devices.GpuModel
     layout: str
@@ -160,7 +155,7 @@ class _Design:
     addressing: str = "None"
 
     def build(self, kind: str, name: str) -> nodes.NodeTopology:
-        """Put a machine together from its layout and its links."""
+        """Build a node called `name` with this hardware."""
         gpus, nics = _devices(self.layout, self.model)
         fabric = self.fabric_id
         return nodes.NodeTopology(
@@ -183,7 +178,7 @@ class _Design:
 
 @cache
 def _devices(layout: str, model: devices.GpuModel) -> tuple[tuple[devices.Gpu, ...], tuple[devices.Nic, ...]]:
-    """Read a layout."""
+    """Parse a device table from `layouts` into GPUs and NICs."""
     gpus: list[devices.Gpu] = []
     nics: list[devices.Nic] = []
     for line in layout.split("\n"):
@@ -202,7 +197,7 @@ def _nvlinks(links: tuple[tuple[int, int, int], ...], gbps: float) -> tuple[node
 
 # Two Xeon 8480C or 8570 with eight GPUs on an HGX board.
 _HGX = _Design(gpu_models.H100_SXM5_80, layouts.HGX_8, _mesh(8, 18), nvswitches=4, cpus=224, memory_gib=2048)
-# Four PCIe cards, two and two joined by NVLink bridges of twelve links.
+# Four PCIe cards, joined in pairs by NVLink bridges of twelve links.
 _PAIRS = _Design(gpu_models.A100_PCIE_80, layouts.PCIE_4, ((0, 1, 12), (2, 3, 12)), cpus=128, memory_gib=1024)
 # Compute tray of an NVL72 rack: two Grace CPUs with 72 cores and 480 GB each; the NVSwitches sit in other trays.
 _TRAY = _Design(
@@ -256,4 +251,4 @@ _DESIGNS = {
 }
 
 KINDS: dict[str, Callable[[str, str], nodes.NodeTopology]] = {kind: design.build for kind, design in _DESIGNS.items()}
-"""Maker of every kind: takes the kind and the name of the node."""
+"""A factory for each machine model, called with the model's name and the node's name."""

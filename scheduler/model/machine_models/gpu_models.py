@@ -1,4 +1,4 @@
-"""GPU products with their MIG tables, for fixtures, simulated fleets and tests.
+"""GPU products with their MIG tables, for fixtures, simulated clusters and tests.
 
 Real nodes discover these figures, because they vary with driver and board; nothing here overrules a discovered value.
 
@@ -26,7 +26,7 @@ _SHAPES = (
     ("", 5, 4, 4, (0,), 1),
     ("", 0, 7, 8, (0,), 1),
 )
-"""The seven shapes of every part with seven compute and eight memory slices."""
+"""The seven MIG profiles of every GPU with seven compute slices and eight memory slices."""
 
 
 _A100_ENGINES = (
@@ -55,7 +55,7 @@ _UNKNOWN = (devices.Engines(),) * 7
 def seven(
     names: str, memory_mib: Sequence[int], engines: Sequence[devices.Engines] = _UNKNOWN
 ) -> tuple[devices.MigProfile, ...]:
-    """Return the MIG table of a part with seven compute slices.
+    """Build the MIG profiles of a GPU with seven compute slices.
 
     Parameters
     ----------
@@ -80,7 +80,7 @@ def _eighths(memory_mib: int) -> tuple[int, int, int, int]:
 
 
 def _of_four(names: str, memory_mib: tuple[int, int, int]) -> tuple[devices.MigProfile, ...]:
-    """Return the MIG table of a part with four compute and four memory slices."""
+    """Build the MIG profiles of a GPU with four compute slices and four memory slices."""
     single, two, four = names.split()
     return (
         devices.MigProfile(single, 14, 1, 1, (0, 1, 2, 3), 4, memory_mib[0]),
@@ -196,18 +196,18 @@ PRODUCTS: dict[str, devices.GpuModel] = {
 
 
 def of_product(name: str) -> devices.GpuModel:
-    """Return the product of an NVML name, or one of that name about which nothing more is known."""
+    """Look up a GPU model by its NVML product name, falling back to a placeholder model of that name."""
     return PRODUCTS.get(name) or PRODUCTS.get(f"NVIDIA {name}") or named(name)
 
 
 def named(name: str) -> devices.GpuModel:
-    """Return the product called `name`, or one of that name about which nothing more is known."""
+    """Look up a GPU model by its catalog name, falling back to a placeholder model of that name."""
     return MODELS.get(name) or devices.GpuModel(name, "Unknown", 0)
 
 
 @functools.cache
 def is_called(name: str, wanted: str) -> bool:
-    """Return whether the name of a GPU model has all words of another name, in any case.
+    """Return whether the GPU model `name` contains every word of `wanted`, ignoring case.
 
     >>> is_called("H100-SXM5-80GB", "h100"), is_called("GB200-186GB", "B200")
     (True, False)
@@ -217,7 +217,7 @@ def is_called(name: str, wanted: str) -> bool:
 
 
 def part_of_gpu(profile: str) -> Fraction:
-    """Return which part of a GPU's compute slices a MIG partition has, by the name of its profile; 1 where none is known."""
+    """Return the fraction of a GPU's compute slices that a MIG profile uses, or 1 for an unrecognized profile."""
     if devices.BESIDE in profile:
         return min(sum(map(part_of_gpu, profile.split(devices.BESIDE)), Fraction(0)), Fraction(1))
     parts = (

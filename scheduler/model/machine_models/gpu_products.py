@@ -1,5 +1,4 @@
-"""GPU products by the names that clusters give them: NVML, GPU feature discovery, Slurm's GRES and clouds spell one product
-in many ways."""
+"""Maps the GPU product names of NVML, GPU feature discovery, Slurm and clouds to the catalog's GPU models."""
 
 import functools
 import re
@@ -8,7 +7,7 @@ from scheduler.model import devices
 from scheduler.model.machine_models import catalog, gpu_models
 
 ADDITIONS = re.compile(r"-(shared|mig-.*|vgpu.*)$")
-"""What GPU feature discovery appends to products whose GPUs are shared or cut."""
+"""The suffixes that GPU feature discovery adds to the product name of shared or partitioned GPUs."""
 
 REPORTED = re.compile(r"^(nvidia|tesla)[-_\s]", re.I)
 
@@ -34,7 +33,7 @@ OTHER_SPELLINGS = {
 
 
 def _plain(name: str) -> str:
-    """Return a name in small letters, without vendor, punctuation and additions."""
+    """Normalize a GPU product name to lower-case words, without vendor, punctuation and sharing suffixes."""
     words = re.split(r"[-_/\s]+", ADDITIONS.sub("", name.strip().lower().replace("_", "-")))
     return " ".join(word for word in words if word and word not in VENDOR)
 
@@ -47,7 +46,7 @@ def _known() -> dict[str, devices.GpuModel]:
 
 @functools.cache
 def model(name: str) -> devices.GpuModel | None:
-    r"""Return the GPU model that a cluster means by a name, None if it is none of ours.
+    r"""Look up a GPU model by any common spelling of its name, or return None if it is not in the catalog.
 
     Examples
     --------
@@ -62,9 +61,9 @@ def model(name: str) -> devices.GpuModel | None:
 
 
 def model_name(name: str) -> str:
-    """Return the name that machines of ours give a product that a cluster reports; any other name as it is.
+    """Translate a vendor-prefixed GPU product name to its catalog name, and return any other name unchanged.
 
-    Short names stay too: a fleet may have machines of its own whose GPUs are called so.
+    Short names are not translated, because a `Fleet` may define its own GPUs with such names.
 
     Examples
     --------
@@ -77,7 +76,7 @@ def model_name(name: str) -> str:
 
 @functools.cache
 def called(name: str) -> tuple[str, ...]:
-    """Return the names of all GPU models that a request may mean: an ``a100`` is any A100, or what a fleet calls so.
+    """Return all GPU model names that a requested name may mean. ``a100`` matches every A100, and ``a100`` itself.
 
     Examples
     --------
@@ -93,7 +92,7 @@ def called(name: str) -> tuple[str, ...]:
 
 @functools.cache
 def machine(gpu: devices.GpuModel, count: int) -> str:
-    """Return the kind of machine with so many GPUs of a model; "" if there is none, or several that are wired differently.
+    """Return the name of the machine model with `count` such GPUs, or "" if there is none or the wiring is ambiguous.
 
     Examples
     --------

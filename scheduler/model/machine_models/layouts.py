@@ -1,12 +1,14 @@
-"""Where the devices of real machines sit: bus id, PCIe switch, host bridge and NUMA node, one line per device.
+"""The PCIe layouts of real machines: bus ID, PCIe switch, host bridge and NUMA node, with one line per device.
 
-GPUs are written ``gpu BUS SWITCH ROOT NUMA``, NICs ``nic NAME GBPS BUS SWITCH ROOT NUMA``; ``-`` stands for no switch.
-The names of switches are ours: they only say which devices share one, and ``a/b`` is a switch below switch ``a``.
+GPUs are written ``gpu BUS SWITCH ROOT NUMA`` and NICs ``nic NAME GBPS BUS SWITCH ROOT NUMA``, with ``-`` for no switch.
+Switch names are arbitrary and only show which devices share one. ``a/b`` is a switch below switch ``a``.
 
 References
 ----------
-``nvidia-smi topo -m`` and ``lspci`` listings in public issue threads of NVIDIA/nccl and nccl-tests (DGX-1: #246 of nccl,
-DGX-2: #78 of nccl-tests, DGX A100: #1505 of nccl), NVIDIA's DGX user guides for counts, the aws-ofi-nccl topology file for
+``nvidia-smi topo -m`` and ``lspci`` listings in public issue threads of NVIDIA/nccl and nccl-tests (DGX-1: #246 of
+nccl,
+DGX-2: #78 of nccl-tests, DGX A100: #1505 of nccl), NVIDIA's DGX user guides for counts, the aws-ofi-nccl topology file
+for
 p4d, Oracle and Azure documentation for GB200. Where a vendor leaves the layout to the server maker (four-GPU H100,
 PCIe cards) a common one was taken.
 """

@@ -1,1 +1,1 @@
-"""ResourceSlices of a node, written and read."""
+"""Conversion between a node's devices and DRA ResourceSlices."""

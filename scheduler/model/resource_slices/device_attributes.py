@@ -1,9 +1,9 @@
-"""What a driver says about each device: the entries of ResourceSlices, one function per kind of device.
+"""Builds the ResourceSlice entries that Muster's driver publishes, with one function for each kind of device.
 
-Attributes without a domain belong to the driver. ``type``, ``uuid``, ``parentUUID`` and ``profile`` are the four that
-GPU exporters read. What NVIDIA's driver publishes too has its name and type, so that selectors written for it need no
-more than another domain. Beside the facts that ``decode`` needs there are those that users match on: ``nvlinkIsland`` and
-``nvlinkPair`` (GPUs joined by NVLink), ``nvlinkDomain`` (a rack), ``rail`` (GPU and its NIC).
+Attributes without a domain belong to the driver. GPU exporters read ``type``, ``uuid``, ``parentUUID`` and ``profile``.
+Attributes that NVIDIA's driver also publishes have the same name and type, so its selectors only need another domain.
+In addition to the attributes that ``decode`` needs, users can match on ``nvlinkIsland`` and ``nvlinkPair`` (GPUs joined
+by NVLink), ``nvlinkDomain`` (a rack) and ``rail`` (a GPU and its NIC).
 
 References
 ----------
@@ -19,7 +19,7 @@ from scheduler.model.resource_slices import device_order, fields, nvlink_peers
 
 PCI_BUS_ID = re.compile(r"[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
 LONG_BUS_ID = re.compile(r"[1-9a-f][0-9a-f]{4,7}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
-"""Below Intel's VMD and in some virtual machines. ``pciBusID`` has four digits, so it is published as `LONG_ADDRESS`."""
+"""A PCI address with a domain of over four digits, as with Intel VMD and some VMs. It is published as `LONG_ADDRESS`."""
 LONG_ADDRESS = "pciAddress"
 
 LINK_DOWN = {"key": "gpu.muster.dev/link-down", "effect": "NoSchedule"}
@@ -32,7 +32,7 @@ Values: none; the effect is `NoSchedule`
 """
 
 MAX_TEXT = 64
-"""Bytes of a string attribute (DeviceAttributeMaxValueLength)."""
+"""The maximum size of a string attribute in bytes (DeviceAttributeMaxValueLength)."""
 
 ENGINES = {
     "multiprocessors": "multiprocessors",
@@ -42,23 +42,17 @@ ENGINES = {
     "jpegEngines": "jpeg",
     "ofaEngines": "ofa",
 }
-"""Capacities, named as NVIDIA's driver names them, and the field of `devices.Engines`."""
+"""Maps the capacity names of NVIDIA's driver to the fields of `devices.Engines`."""
 
 Entry = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What takes all devices of a node together to know.
+    """The node-wide context for building ResourceSlice device entries.
 
-    Attributes
-    ----------
-    island, pair : dict of GPU to int
-        Lowest GPU of its NVLink island and of its NVLink pair; absent without one.
-    lists : bool
-        The cluster knows list attributes: NUMA nodes are published with their nearest neighbours.
-    shares : bool
-        The cluster knows consumable capacity: GPUs are divisible.
+    `island` and `pair` map a GPU to the lowest GPU of its NVLink island and NVLink pair, if it has one. `lists` and
+    `shares` are whether the API server supports list attributes and consumable capacity.
     """
 
     machine: nodes.NodeTopology
@@ -69,14 +63,14 @@ class Facts:
 
 
 def facts(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> Facts:
-    """Gather the facts of a node."""
+    """Compute a node's NVLink islands and pairs, as the context for building its device entries."""
     island = {gpu: members[0] for members in machine.islands() for gpu in members}
     pair = {gpu: members[0] for members in device_order.pairs(machine) for gpu in members}
     return Facts(machine, island, pair, lists, shares)
 
 
 def fitted(text: str) -> str:
-    r"""Return a text as an attribute can hold it: valid UTF-8 of at most `MAX_TEXT` bytes.
+    r"""Sanitize and truncate text for a device attribute: valid UTF-8 of at most `MAX_TEXT` bytes.
 
     Examples
     --------
@@ -87,7 +81,7 @@ def fitted(text: str) -> str:
 
 
 def gpu_entry(known: Facts, gpu: devices.Gpu) -> Entry:
-    """Return the entry of a whole GPU, divisible into milli-shares where it may be."""
+    """Build the ResourceSlice entry of a whole GPU, with consumable capacity if it can be shared."""
     attributes = _gpu_attributes(known, gpu) | {
         "type": _text("gpu"),
         "uuid": _text(gpu.uuid),
@@ -109,7 +103,7 @@ def gpu_entry(known: Facts, gpu: devices.Gpu) -> Entry:
 
 
 def partition_entry(known: Facts, part: claims.Partition) -> Entry:
-    """Return the entry of a MIG partition, which draws on the counters of its GPU. Partitions have no NVLink."""
+    """Build the ResourceSlice entry of a MIG partition, which consumes its GPU's shared counters and has no NVLink."""
     attributes = _gpu_attributes(known, part.gpu) | {
         "type": _text("mig"),
         "parentUUID": _text(part.gpu.uuid),
@@ -127,7 +121,7 @@ def partition_entry(known: Facts, part: claims.Partition) -> Entry:
 
 
 def nic_entry(known: Facts, nic: devices.Nic) -> Entry:
-    """Return the entry of a NIC."""
+    """Build the ResourceSlice entry of a NIC."""
     attributes = _position(known, nic) | {
         "type": _text("nic"),
         "index": _number(nic.index),
@@ -142,7 +136,7 @@ def nic_entry(known: Facts, nic: devices.Nic) -> Entry:
 
 
 def accelerator_entry(known: Facts, accelerator: devices.Accelerator) -> Entry:
-    """Return the entry of another accelerator."""
+    """Build the ResourceSlice entry of a non-GPU accelerator."""
     attributes = _position(known, accelerator) | {
         "type": _text("accelerator"),
         "index": _number(accelerator.index),
@@ -153,12 +147,12 @@ def accelerator_entry(known: Facts, accelerator: devices.Accelerator) -> Entry:
 
 
 def counter_set(gpu: devices.Gpu) -> str:
-    """Return the name of the counters of a GPU."""
+    """Return the name of the shared counter set for a GPU's MIG partitions."""
     return f"{gpu.name}-counters"
 
 
 def all_counters(gpu: devices.Gpu) -> dict[str, Any]:
-    """Return everything that a GPU's partitions draw on, which is also what the whole GPU takes."""
+    """Return all shared counters that a GPU's MIG partitions can consume. The whole GPU consumes them all."""
     taken = 0
     for part in claims.partitions_of(gpu):
         taken |= part.slices
@@ -166,7 +160,7 @@ def all_counters(gpu: devices.Gpu) -> dict[str, Any]:
 
 
 def _counters(model: devices.GpuModel, slices: int) -> dict[str, Any]:
-    """Return counters of value 1 for memory slices and the media engine, or engines."""
+    """Convert a MIG slice mask to DRA counters, with value 1 for each memory slice and media engine."""
     shift = devices.ENGINES_SHIFT if model.has_engine_per_slice else 8
     names = [f"memory-slice-{i}" if i < shift else f"media-{i - shift}" for i in range(8) if slices >> i & 1]
     names += ["media"] * bool(slices & devices.MEDIA_BIT)
@@ -174,7 +168,7 @@ def _counters(model: devices.GpuModel, slices: int) -> dict[str, Any]:
 
 
 def _gpu_attributes(known: Facts, gpu: devices.Gpu) -> Entry:
-    """Return what a GPU and its partitions have in common."""
+    """Return the device attributes that a GPU and its MIG partitions have in common."""
     nic = known.machine.nearest_nic(gpu.index)
     return _position(known, gpu) | {
         "index": _number(gpu.index),
@@ -191,7 +185,7 @@ def _gpu_attributes(known: Facts, gpu: devices.Gpu) -> Entry:
 
 
 def _position(known: Facts, place: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
-    """Return where a device is plugged in."""
+    """Return a device's PCIe and NUMA attributes, or raise `SliceError` for a malformed bus ID."""
     bus = place.pci_bus_id
     long = LONG_BUS_ID.fullmatch(bus)
     if bus and not (long or PCI_BUS_ID.fullmatch(bus)):
@@ -205,7 +199,7 @@ def _position(known: Facts, place: devices.Gpu | devices.Nic | devices.Accelerat
 
 
 def _numa(known: Facts, numa: int) -> Entry | None:
-    """Return the NUMA node, with its nearest neighbours of the same socket where lists are known (KEP-6072)."""
+    """Return the ``numaNode`` attribute, as a list with its nearest same-socket neighbours if supported (KEP-6072)."""
     if numa < 0 or not known.lists:
         return _number(numa)
     count = max(len(known.machine.numa_distances), len(known.machine.sockets))
@@ -223,20 +217,20 @@ def _beside(machine: nodes.NodeTopology, a: int, b: int) -> bool:
 
 
 def _divide(entry: Entry) -> None:
-    """Let a device be given out in thousandths; by default a request takes all of it."""
+    """Add consumable capacity to a device entry, so that it can be requested in thousandths. The default is all of it."""
     whole = str(devices.WHOLE_GPU_MILLI)
     capacity = entry.setdefault("capacity", {})
     milli = {"min": "1", "max": whole, "step": "1"}
     capacity[claims.MILLI] = {"value": whole, "requestPolicy": {"default": whole, "validRange": milli}}
     for name, amount in capacity.items():
-        # The rest counts only where a request asks for it: without a policy the first share would take all of it.
+        # Other capacities default to 0. Without a policy, the first share would consume them entirely.
         if name != claims.MILLI and amount["value"] != "0":
             step = "1Mi" if name == "memory" else "1"
             amount["requestPolicy"] = {"default": "0", "validRange": {"min": "0", "step": step}}
 
 
 def _most(model: devices.GpuModel) -> devices.Engines:
-    """Return what a whole GPU has, by its largest partitions: the GPU itself does not publish it."""
+    """Return a whole GPU's engine counts, which it does not report itself, as the maximum over its MIG profiles."""
     rows = [[getattr(profile.engines, name) for name in ENGINES.values()] for profile in model.mig]
     return devices.Engines(*(max(column) for column in zip(*rows, strict=True)))
 
@@ -261,7 +255,7 @@ def _number(value: int) -> Entry | None:
 
 
 def _entry(name: str, attributes: dict[str, Entry | None], capacity: Entry | None = None) -> Entry:
-    """Put an entry together; what is unknown is left out."""
+    """Assemble a ResourceSlice device entry, omitting unset attributes; raise `SliceError` if a string is too long."""
     entry: Entry = {"name": name, "attributes": {key: value for key, value in attributes.items() if value}}
     for key, value in entry["attributes"].items():
         if len(value.get("string", "").encode()) > MAX_TEXT:

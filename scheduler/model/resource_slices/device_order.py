@@ -1,6 +1,6 @@
-"""How the GPUs of a node belong together: pairs, and an order in which the first ones that are free go well together.
+"""Pairs a node's GPUs by NVLink, and orders them so that a first-fit allocator picks well-connected sets.
 
-Plain Python: the driver publishes with it on every node, and must not carry arrays and graph algorithms there for it.
+This is plain Python, so that the driver on each node does not need NumPy or networkx.
 """
 
 import functools
@@ -10,21 +10,21 @@ from itertools import combinations, pairwise, permutations
 from scheduler.model import distances, nodes
 
 CLOSENESS_WEIGHT = {apart: 6 - apart for apart in distances.Distance}
-"""Below any NVLink: decides between GPUs of equal links."""
+"""The weight of PCIe proximity. It is less than one NVLink, so it only breaks ties."""
 
 LINK_WEIGHT = 1000
 
 BLOCK = 4
-"""GPUs that are ordered among each other by trying all orders."""
+"""The size of the GPU groups that are ordered by trying all permutations."""
 
 Pairs = tuple[tuple[int, int], ...]
 
 Weights = dict[tuple[int, int], int]
-"""How much two GPUs belong together, lower index first."""
+"""The connection strength of each pair of GPUs, with the lower index first."""
 
 
 def pairs(machine: nodes.NodeTopology) -> Pairs:
-    """Match the linked GPUs two by two: most links first, then nearest on PCIe, then neighbours by index.
+    """Pair up the GPUs that have NVLinks, preferring the most links, then PCIe proximity, then adjacent indexes.
 
     A bridge is its own pair; behind NVSwitches the pairs are neighbours on PCIe. GPUs without NVLink are in no pair.
     """
@@ -37,10 +37,10 @@ def pairs(machine: nodes.NodeTopology) -> Pairs:
 
 @functools.lru_cache(maxsize=64)
 def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
-    """Return the pairs of most members and then of most weight; of equal matchings the first by number.
+    """Return a matching of GPUs with the most pairs and then the highest weight. Ties go to the lowest indexes.
 
-    Exact for as many GPUs as a node may have, by the best matching of each set of GPUs that is left: the lowest of them
-    is matched first, so that 16 GPUs make 2**15 sets at most. Kept, as the order is.
+    This is exact dynamic programming over the unmatched GPUs. The lowest is matched first, so 16 GPUs need at most
+    2**15 states.
     """
     linked: dict[int, list[tuple[int, int]]] = {}
     for a, b, weight in weights:
@@ -48,7 +48,7 @@ def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
 
     @functools.cache
     def best(left: int) -> tuple[int, int, int]:
-        """Return pairs, weight and the partner of the lowest GPU, -1 for none."""
+        """Return the best matching of the GPU bitmask `left`: pair count, weight, and the lowest GPU's partner or -1."""
         if not left:
             return 0, 0, -1
         low = (left & -left).bit_length() - 1
@@ -73,14 +73,11 @@ def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
 
 
 def first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
-    """Order the GPUs so that the first k free ones are well joined.
+    """Order a node's GPUs so that kube-scheduler's allocator, which takes devices in list order, gets well-linked sets.
 
-    Notes
-    -----
-    Halves the node again and again so that the links inside the halves are worth most: aligned blocks of 4 and
-    8 in the result are quads and islands. Then the GPUs inside the blocks are put so that neighbours in the list are
-    joined best, so that what is left between others' GPUs is well joined too; on a DGX-1V the list goes once round the
-    ring of double links. kube-scheduler's allocator takes devices in list order.
+    The GPUs are bisected recursively to maximize the links within each half, so aligned blocks of 4 and 8 are quads and
+    NVLink islands. Each block is then ordered to maximize the links between neighbours, so that gaps between allocated
+    GPUs are well linked too. On a DGX-1V the list follows the ring of double links.
     """
     gpus = len(machine.gpus)
     return _order(gpus, tuple(_weight(machine, a, b) for a, b in combinations(range(gpus), 2)))
@@ -88,7 +85,7 @@ def first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
 
 @functools.lru_cache(maxsize=64)
 def _order(gpus: int, weights: tuple[int, ...]) -> tuple[int, ...]:
-    """Order GPUs by the weights of their pairs; kept, since 16 GPUs cost 0.1 s and are published at every change."""
+    """Order GPUs so that strongly connected ones are adjacent. Cached, as 16 GPUs take 0.1 s on every publication."""
     weight = dict(zip(combinations(range(gpus), 2), weights, strict=True))
     return _chain(weight, list(_blocks(weight, tuple(range(gpus)))))
 
@@ -108,9 +105,9 @@ def _blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]
 
 
 def _chain(weight: Weights, blocks: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
-    """Order the GPUs inside the blocks so that the sum over neighbours is largest; of equals the first by number.
+    """Concatenate the blocks, permuting each to maximize the total weight between neighbours. Ties go to low indexes.
 
-    Only the last GPU of a block matters to what follows, so one best beginning for each last GPU is kept.
+    Only a block's last GPU affects the next block, so one best prefix is stored for each last GPU.
     """
     best: list[tuple[int, ...]] = [()]
     for block in blocks:
@@ -127,7 +124,7 @@ def _rank(weight: Weights, chain: tuple[int, ...]) -> tuple[int, tuple[int, ...]
 
 
 def _weight(machine: nodes.NodeTopology, a: int, b: int) -> int:
-    """Return how much two GPUs belong together."""
+    """Return the connection strength of two GPUs: their NVLink count, with PCIe proximity as a tie-breaker."""
     links = next((link.links for link in machine.nvlinks if (link.a, link.b) == (a, b)), 0)
     return links * LINK_WEIGHT + CLOSENESS_WEIGHT[distances.between(machine.gpus[a], machine.gpus[b])]
 

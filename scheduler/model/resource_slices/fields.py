@@ -1,6 +1,6 @@
-"""Reading devices out of ResourceSlices: typed access with errors that say where.
+"""Typed access to the devices in ResourceSlices.
 
-Everything here comes from outside: whatever is missing has a default, whatever is wrong names slice, device and field.
+The input is untrusted. Missing values get defaults, and invalid ones raise an error that names slice, device and field.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,17 +19,10 @@ class SliceError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class PublishedDevice:
-    """One device as a driver published it.
+    """One device entry of a ResourceSlice, with typed accessors.
 
-    Attributes
-    ----------
-    slice_name, driver, name : str
-    attributes, capacity : mapping
-        As in the API, keys with or without the domain of the driver.
-    multiple : bool
-        Whether it allows several allocations.
-    counters : tuple of str
-        Names of the counters that it draws on, of whichever set.
+    Keys of `attributes` and `capacity` may have the driver's domain or omit it. `multiple` is
+    ``allowMultipleAllocations``, and `counters` names the shared counters that the device consumes, from any set.
     """
 
     slice_name: str
@@ -46,7 +39,7 @@ class PublishedDevice:
         return default if value is None else str(value)
 
     def number(self, name: str, default: int = -1) -> int:
-        """Return an integer attribute, the first element of a list."""
+        """Return an integer attribute, or the first element if it is a list."""
         value = self._value(name, ("int", "ints"))
         return default if value is None else int(value[0] if isinstance(value, list) else value)
 
@@ -69,7 +62,7 @@ class PublishedDevice:
         return size
 
     def count(self, name: str) -> int:
-        """Return a capacity that is a number of things, 0 if it is not given."""
+        """Return a capacity as an integer, or 0 if it is absent."""
         entry = self.capacity.get(name, self.capacity.get(f"{self.driver}/{name}"))
         if entry is None:
             return 0
@@ -83,7 +76,7 @@ class PublishedDevice:
         return SliceError(f"slice {self.slice_name}: device {self.name}: {field}: {problem}")
 
     def _value(self, name: str, kinds: tuple[str, ...]) -> Any:
-        """Return the value of an attribute of one of some kinds, None if it is not given."""
+        """Return an attribute's value, or None if it is absent. Raise `SliceError` if its type is not one of `kinds`."""
         value = self.attributes.get(name, self.attributes.get(f"{self.driver}/{name}"))
         if value is None:
             return None
@@ -97,20 +90,14 @@ class PublishedDevice:
 
 
 def _fits(kind: str, content: object) -> bool:
-    """Return whether a value has the type that its key announces."""
+    """Return whether an attribute's content matches its declared type, such as ``int`` or ``string``."""
     if kind == "ints":
         return isinstance(content, list) and bool(content) and all(type(element) is int for element in content)
     return type(content) is {"int": int, "bool": bool}.get(kind, str)
 
 
 def devices(slices: Iterable[Mapping[str, Any]]) -> list[PublishedDevice]:
-    """Return the devices of some slices of one pool, in list order.
-
-    Raises
-    ------
-    SliceError
-        A device twice, or an entry of the wrong form.
-    """
+    """Parse the devices of one pool's slices, in order. Raise `SliceError` for a duplicate or malformed entry."""
     devices = [_device(item, entry) for item in slices for entry in _entries(item)]
     names = [d.name for d in devices]
     if len(set(names)) != len(names):
@@ -120,7 +107,7 @@ def devices(slices: Iterable[Mapping[str, Any]]) -> list[PublishedDevice]:
 
 
 def newest(slices: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """Return the slices of the highest generation of one pool, which alone count, sorted by name.
+    """Return the slices of a pool's latest generation, sorted by name.
 
     Raises
     ------
@@ -177,10 +164,10 @@ def _entries(item: Mapping[str, Any]) -> list[Any]:
 
 
 def _device(item: Mapping[str, Any], entry: Any) -> PublishedDevice:
-    """Return one device of a slice."""
+    """Parse one entry of a slice's device list, or raise `SliceError`."""
     if not isinstance(entry, dict) or not isinstance(entry.get("name"), str):
         raise SliceError(f"slice {slice_name(item)}: spec.devices: an entry without a name")
-    body = entry.get("basic", entry)  # v1beta1 has one level more
+    body = entry.get("basic", entry)  # v1beta1 nests the fields under `basic`.
     parts = [body.get(field) or {} if isinstance(body, dict) else None for field in ("attributes", "capacity")]
     attributes, capacity = parts
     if not isinstance(attributes, dict) or not isinstance(capacity, dict):

@@ -1,4 +1,4 @@
-"""From the devices that our driver published back to the node."""
+"""Reconstructs a node's topology from the ResourceSlices of Muster's own driver."""
 
 import dataclasses
 import json
@@ -26,7 +26,7 @@ Facts = Mapping[str, Any]
 
 
 def node_facts(machine: nodes.NodeTopology) -> dict[str, Any]:
-    """Return what concerns the whole node: machine, NVSwitches, NUMA layout, MIG tables of its GPU models."""
+    """Return the node-wide data for the slice annotation: machine model, NVSwitches, NUMA layout and MIG tables."""
     models = {gpu.model.name: gpu.model for gpu in machine.gpus if gpu.model.compute_slices}
     return {
         "machine": machine.machine,
@@ -38,12 +38,7 @@ def node_facts(machine: nodes.NodeTopology) -> dict[str, Any]:
 
 
 def topology(name: str, published: Sequence[fields.PublishedDevice], annotation: str = "") -> nodes.NodeTopology:
-    """Return the node with these devices.
-
-    Raises
-    ------
-    SliceError
-    """
+    """Build a node's topology from the devices and the annotation that Muster's driver published, or raise `SliceError`."""
     facts = _facts(name, annotation)
     by_type: dict[str, list[fields.PublishedDevice]] = {"gpu": [], "nic": [], "accelerator": [], "mig": []}
     for d in published:
@@ -75,7 +70,7 @@ def topology(name: str, published: Sequence[fields.PublishedDevice], annotation:
 
 
 def _common(published: Sequence[fields.PublishedDevice], name: str) -> str:
-    """Return what all GPUs of a node say in one attribute, by the first that has it."""
+    """Return a node-wide attribute, such as the driver version, from the first GPU or partition that has it, or ""."""
     return next((text for d in published if d.text("type") in ("gpu", "mig") and (text := d.text(name))), "")
 
 
@@ -112,7 +107,7 @@ def mig_table(partitions: Sequence[fields.PublishedDevice]) -> tuple[devices.Mig
 
 
 def position(d: fields.PublishedDevice) -> dict[str, Any]:
-    """Return where a device is plugged in, as keyword arguments of its value."""
+    """Return a device's PCIe and NUMA location, as keyword arguments for `Gpu`, `Nic` or `Accelerator`."""
     return {
         "pci_bus_id": d.text(STANDARD_BUS) or d.text(device_attributes.LONG_ADDRESS),
         "pcie_switch": d.text("pcieSwitch"),
@@ -122,7 +117,7 @@ def position(d: fields.PublishedDevice) -> dict[str, Any]:
 
 
 def _table(model: devices.GpuModel) -> list[dict[str, Any]]:
-    """Return a MIG table for the annotation."""
+    """Serialize a GPU model's MIG profiles for the slice annotation."""
     return [
         {
             "name": p.name,
@@ -139,7 +134,7 @@ def _table(model: devices.GpuModel) -> list[dict[str, Any]]:
 
 
 def _facts(name: str, annotation: str) -> Facts:
-    """Read the annotation; without one nothing is known about the node as a whole."""
+    """Parse and type-check the JSON annotation with the node-wide data. An empty annotation gives {}."""
     try:
         facts = json.loads(annotation or "{}")
     except json.JSONDecodeError as error:
@@ -154,7 +149,7 @@ def _facts(name: str, annotation: str) -> Facts:
 
 
 def _model(d: fields.PublishedDevice, facts: Facts, partitions: Sequence[fields.PublishedDevice]) -> devices.GpuModel:
-    """Return the product of a GPU."""
+    """Build a published GPU's model, taking the MIG table from the annotation or else from its published partitions."""
     name, architecture, memory_mib = d.text("productName", "unknown"), d.text("architecture"), d.mib("memory")
     product = d.text("brand"), d.text("cudaComputeCapability")
     known = facts.get("models", {}).get(name)
@@ -185,7 +180,7 @@ def _model(d: fields.PublishedDevice, facts: Facts, partitions: Sequence[fields.
 def _gpu(
     d: fields.PublishedDevice, index: int, facts: Facts, partitions: Sequence[fields.PublishedDevice]
 ) -> devices.Gpu:
-    """Return a GPU; its own name is kept where ours would be another."""
+    """Build a `Gpu` from its slice entry, recording the published name if it is not ``gpu-<index>``."""
     return devices.Gpu(
         index=index,
         model=_model(d, facts, partitions),
@@ -233,7 +228,7 @@ def _links(gpus: Sequence[fields.PublishedDevice], position: Mapping[int, int]) 
 
 
 def _peers(d: fields.PublishedDevice, own: int) -> list[tuple[int, int, float]]:
-    """Return peer, links and speed from all parts of the text."""
+    """Parse all of a GPU's ``nvlinkPeers`` attributes into (peer, link count, GB/s per link) tuples."""
     links: list[tuple[int, int, float]] = []
     part = 0
     while text := d.text(nvlink_peers.attribute(part)):
@@ -246,7 +241,7 @@ def _peers(d: fields.PublishedDevice, own: int) -> list[tuple[int, int, float]]:
 
 
 def _fitting(starts: Sequence[int], width: int) -> int:
-    """Count the placements of one profile that fit beside each other."""
+    """Return how many MIG instances of `width` slices fit without overlap, given their sorted possible `starts`."""
     count, end = 0, 0
     for start in starts:
         if start >= end:

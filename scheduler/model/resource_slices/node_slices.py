@@ -1,6 +1,6 @@
-"""ResourceSlices of a node, both directions, so that the driver that writes and the scheduler that reads cannot drift.
+"""Encodes and decodes a node's ResourceSlices. Both directions are here so that driver and scheduler stay consistent.
 
-CPU, memory, labels and pod limit of a node are no part of it: they come from the Node object.
+CPU, memory, labels and the pod limit are not included, because they come from the Node object.
 
 References
 ----------
@@ -30,15 +30,15 @@ API_VERSION = "resource.k8s.io/v1"
 
 MAX_DEVICES = 128
 MAX_ADVANCED_DEVICES = 64
-"""Devices of a slice in which one has taints, draws on counters, or has list attributes; from 1.35 on."""
+"""The device limit of a slice in which any device has taints, counters or list attributes, from Kubernetes 1.35 on."""
 MAX_COUNTER_SETS = 8
 MAX_COUNTERS = 32
-"""Per counter set from 1.35 on, per slice in 1.34."""
+"""The maximum number of counters: per counter set from Kubernetes 1.35 on, and per slice in 1.34."""
 MAX_ENTRIES = 32
-"""Attributes and capacities of a device."""
+"""The maximum number of attributes and capacities of one device, combined."""
 MAX_NAME = 253
 EFFECTS = ("NoExecute", "NoSchedule", "None")
-"""Of taints, the worst first."""
+"""The effects of device taints, the most severe first."""
 DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
 Part = dict[str, list[dict[str, Any]]]
@@ -46,20 +46,20 @@ Part = dict[str, list[dict[str, Any]]]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """How slices must look for one API server.
+    """The ResourceSlice features that an API server supports.
 
     Attributes
     ----------
     split_counters : bool
-        Counters and devices in different slices: required from 1.35 on, impossible in 1.34.
+        Counters and devices go in separate slices. This is required from 1.35 on, and impossible in 1.34.
     partitionable : bool
-        The server keeps counters. Where it drops them, partitions would be over-allocated, so none are published.
+        Shared counters. Without them no MIG partitions are published, because they would be over-allocated.
     consumable : bool
-        The server keeps consumable capacity; otherwise every GPU is given out whole.
+        Consumable capacity. Without it, GPUs are only allocated whole.
     lists : bool
-        The server keeps list attributes.
+        List attributes.
     taints : bool
-        The server keeps device taints. Where it drops them, devices that are not to be used are left out instead.
+        Device taints. Without them, unusable devices are omitted instead.
     """
 
     split_counters: bool = True
@@ -77,7 +77,7 @@ class Layout:
 def layout(
     minor: int, *, partitionable: bool | None = None, consumable: bool | None = None, lists: bool = False
 ) -> Layout:
-    """Return the layout for Kubernetes 1.`minor`; gates that are not given have their default there."""
+    """Return the ResourceSlice features of Kubernetes 1.`minor`, using its default for each feature gate not given."""
     default = minor >= 36
     return Layout(
         split_counters=minor >= 35,
@@ -95,31 +95,21 @@ def encode(
     taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
     own_taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
 ) -> list[dict[str, Any]]:
-    """Return the ResourceSlices that publish the devices of a node.
+    """Build the ResourceSlices that publish a node's devices, or raise `SliceError` if an API limit is exceeded.
+
+    The result is deterministic and sorted by name. Devices are ordered so that a first-fit allocator takes well-linked
+    GPUs, and takes a MIG-enabled GPU whole only as a last resort. A node without devices gets one empty slice.
 
     Parameters
     ----------
     generation : int
-        Generation of the pool; every slice carries it.
+        The pool's generation.
     form : Layout, optional
-        By default that of the newest server.
+        The API server's features. The default is the newest version.
     taints : mapping of device name to taints, optional
-        Each as in the API: key, value, effect, timeAdded. Those of a GPU hold for its partitions too. A NIC without a
-        link gets its taint here.
+        Taints in API form. A GPU's taints also apply to its partitions. NICs without a link are tainted automatically.
     own_taints : mapping of device name to taints, optional
-        Further ones, which hold for the named device alone.
-
-    Returns
-    -------
-    list of dict
-        In the order of their names, deterministic. GPUs are listed so that first fit takes well joined ones, and a GPU
-        that could be cut only when no other is left: partitions come first where they have slices of their own, and such
-        GPUs last. A node without devices has one empty slice.
-
-    Raises
-    ------
-    SliceError
-        Something about the node exceeds what the API takes.
+        Additional taints that apply only to the named device.
     """
     form = form or Layout()
     taints = dict(taints or {})
@@ -152,7 +142,7 @@ def decode(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
     Parameters
     ----------
     slices : iterable of mapping
-        Objects of ``resource.k8s.io`` v1, v1beta2 or v1beta1 of our driver, of NVIDIA's, or of one in
+        Objects of ``resource.k8s.io`` v1, v1beta2 or v1beta1 of Muster's driver, of NVIDIA's, or of one in
         `vendors.ACCELERATORS`, whose whole devices count. Older generations are ignored.
 
     Returns
@@ -188,7 +178,7 @@ def _ordered(machine: nodes.NodeTopology) -> list[devices.Gpu]:
 
 
 def _cut_entries(known: device_attributes.Facts, gpu: devices.Gpu) -> list[dict[str, Any]]:
-    """Return the partitions of a GPU and then the GPU itself, which takes all counters."""
+    """Return the slice entries of a GPU's MIG partitions, then that of the whole GPU, which consumes all counters."""
     entries = [device_attributes.partition_entry(known, part) for part in claims.partitions_of(gpu)]
     whole = device_attributes.gpu_entry(known, gpu)
     counters = device_attributes.all_counters(gpu)
@@ -203,7 +193,7 @@ def _counter_sets(cut: Sequence[devices.Gpu]) -> list[dict[str, Any]]:
 
 
 def _split(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> tuple[list[Part], list[Part]]:
-    """Return slices of counters and then slices of the partitions that draw on them; and slices of the whole GPUs."""
+    """Lay out MIG GPUs for Kubernetes 1.35 and later: return the counter and partition slices, and the whole-GPU slices."""
     sets, entries = _counter_sets(cut), [entry for gpu in cut for entry in _cut_entries(known, gpu)]
     whole = [entry for entry in entries if entry["attributes"]["type"]["string"] == "gpu"]
     partitions = [entry for entry in entries if entry["attributes"]["type"]["string"] != "gpu"]
@@ -213,7 +203,7 @@ def _split(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> tuple[
 
 
 def _combined(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> list[Part]:
-    """Return slices that hold some GPUs' counters and everything that draws on them, as 1.34 wants it."""
+    """Lay out MIG GPUs for Kubernetes 1.34, with each GPU's counters in the same slice as its devices."""
     parts: list[Part] = []
     for gpu in cut:
         sets, entries = _counter_sets([gpu]), _cut_entries(known, gpu)
@@ -233,7 +223,7 @@ def _tainted(
     own_taints: Mapping[str, Sequence[Mapping[str, str]]],
     form: Layout,
 ) -> list[dict[str, Any]]:
-    """Return the entries with their taints, or without those that are not to be used if taints are not kept."""
+    """Add taints to device entries. If the API server has no device taints, omit the unusable devices instead."""
     kept = []
     for entry in entries:
         parent = entry.get("consumesCounters", [{"counterSet": ""}])[0]["counterSet"].removesuffix("-counters")
@@ -249,13 +239,13 @@ def _tainted(
 
 
 def _worst(taints: list[dict[str, str]], most: int) -> list[dict[str, str]]:
-    """Return so many taints as a device can have, those with the worst effect, in the order in which they are given."""
+    """Return the `most` taints with the most severe effects, in their original order."""
     by_effect = sorted(range(len(taints)), key=lambda i: EFFECTS.index(taints[i]["effect"]))
     return [taints[i] for i in sorted(by_effect[:most])]
 
 
 def _chunks(entries: list[dict[str, Any]], form: Layout) -> list[Part]:
-    """Return slices of devices without counters."""
+    """Split device entries without counters into slices within the API's size limit."""
     advanced = any("ints" in value for entry in entries for value in entry["attributes"].values())
     tainted = form.split_counters and any("taints" in entry for entry in entries)
     limit = MAX_ADVANCED_DEVICES if advanced or tainted else MAX_DEVICES
@@ -267,7 +257,7 @@ def _groups(entries: list[dict[str, Any]], size: int) -> list[list[dict[str, Any
 
 
 def _slice(machine: nodes.NodeTopology, driver: str, generation: int, parts: list[Part], number: int) -> dict[str, Any]:
-    """Return one object; names sort as the list does, since allocators go by name."""
+    """Build the ResourceSlice object for `parts[number]`. Names sort in list order, because allocators sort by name."""
     pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(parts)}
     base = f"{machine.name}-{driver}"
     if len(base) > MAX_NAME - 4:
@@ -284,7 +274,7 @@ def _slice(machine: nodes.NodeTopology, driver: str, generation: int, parts: lis
 
 
 def _check(name: str, entry: dict[str, Any]) -> None:
-    """Check what the API limits per device."""
+    """Raise `SliceError` if a device's name is not a DNS label, or it has too many attributes and capacities."""
     if not DNS_LABEL.fullmatch(entry["name"]):
         raise fields.SliceError(f"node {name}: device {entry['name']}: name: no DNS label")
     count = len(entry["attributes"]) + len(entry.get("capacity", ()))
@@ -293,7 +283,7 @@ def _check(name: str, entry: dict[str, Any]) -> None:
 
 
 def _annotation(items: Sequence[Mapping[str, Any]]) -> str:
-    """Return the annotation with the facts of the node, "" if no slice has it."""
+    """Return the JSON annotation with node-wide data from the first slice that has it, or ""."""
     for item in items:
         annotations = (item.get("metadata") or {}).get("annotations") or {}
         if muster_reader.ANNOTATION in annotations:

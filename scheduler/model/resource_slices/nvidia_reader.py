@@ -1,9 +1,9 @@
-"""From the ResourceSlices of NVIDIA's own DRA driver to a node, as far as they describe it.
+"""Reconstructs a node's topology from the ResourceSlices of NVIDIA's DRA driver.
 
-They carry products, uuids, PCIe and NUMA, and memory. They carry no NVLinks and no PCIe switches: `catalog.assume`
-supplies those of a known machine where that is wanted. A GPU that is cut into static MIG partitions is published by its
-partitions alone. With the feature gate DynamicMIG, every partition that could be made is published, so they overlap.
-With PassthroughSupport, each GPU is published a second time, for virtual machines, as ``gpu-vfio-INDEX``.
+The slices have products, UUIDs, PCIe and NUMA locations and memory, but no NVLinks or PCIe switches. `catalog.assume`
+can add the NVLinks of a matching machine model. A GPU with static MIG partitions is published only as those partitions.
+With the feature gate DynamicMIG, all possible partitions are published, so they overlap. With PassthroughSupport, each
+GPU is also published for virtual machines, as ``gpu-vfio-INDEX``.
 
 References
 ----------
@@ -26,7 +26,7 @@ DRIVER = "gpu.nvidia.com"
 _NAME = re.compile(r"gpu-(\d+)(?:-mig-(.+)-(\d+)-(\d+))?")
 
 PASSTHROUGH = "gpu-vfio-"
-"""Start of the names of GPUs for virtual machines. Only the PCI address tells which GPU such a device is."""
+"""The name prefix of passthrough devices for virtual machines. Only the PCI address identifies the physical GPU."""
 
 
 def is_passthrough(driver: str, device: str) -> bool:
@@ -83,27 +83,27 @@ def _gpu(
 
 
 def _model(entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.PublishedDevice]) -> devices.GpuModel:
-    """Return the product; what the slices say goes before what is known about it."""
+    """Build a GPU's model from the catalog, overridden by the published architecture, memory and MIG partitions."""
     known = gpu_models.of_product(entry.text("productName"))
     model = replace(
         known, architecture=entry.text("architecture", known.architecture), memory_mib=memory_mib or known.memory_mib
     )
     if not parts:
         return model
-    # What is published counts, not the table of the model: static partitions are fewer.
+    # Use the published partitions, not the catalog's table, because static MIG offers only some.
     table = muster_reader.mig_table([_completed(d) for d in parts])
     return replace(model, mig=table, compute_slices=model.compute_slices or _compute_slices(table))
 
 
 def _compute_slices(table: Sequence[devices.MigProfile]) -> int:
-    """Return the compute slices of an unknown product. A partition that has them all leaves room for no other."""
+    """Infer the compute slices of a GPU that is not in the catalog: its largest partition if any overlap, else their sum."""
     parts = [(profile.compute, profile.mask(start)) for profile in table for start in profile.starts]
     overlap = any(first & second for (_, first), (_, second) in itertools.combinations(parts, 2))
     return max(compute for compute, _ in parts) if overlap else sum(compute for compute, _ in parts)
 
 
 def _completed(d: fields.PublishedDevice) -> fields.PublishedDevice:
-    """Add to a partition of NVIDIA's what ours say in attributes and theirs in name and capacities."""
+    """Add Muster's MIG attributes to a partition published by NVIDIA's driver, derived from its name and capacities."""
     match = _NAME.fullmatch(d.name)
     if match is None:
         raise d.error("name", "not that of a MIG partition")
@@ -119,18 +119,15 @@ def _completed(d: fields.PublishedDevice) -> fields.PublishedDevice:
 
 
 def _width(d: fields.PublishedDevice) -> int:
-    """Return how many memory slices a partition has: a static one lists them as capacities, a dynamic one as counters.
+    """Return a MIG partition's number of memory slices, from its capacities, its counters or the catalog.
 
-    Raises
-    ------
-    SliceError
-        Nothing says it of a dynamic partition. A guess could give the same memory to two claims.
+    Raises `SliceError` if this is unknown for a dynamic partition, because a guess could give memory to two claims.
     """
     capacities = sum(key.rpartition("/")[2].startswith("memorySlice") for key in d.capacity)
     if listed := capacities or sum(name.startswith("memory-slice-") for name in d.counters):
         return listed
     if known := gpu_models.of_product(d.text("productName")).profile(d.text("profile")):
         return known.memory_slices
-    if d.text("uuid"):  # it exists already, so no other partition overlaps it
+    if d.text("uuid"):  # The partition already exists, so no other overlaps it.
         return 1
     raise d.error("consumesCounters", "missing; turn the feature gate DRAPartitionableDevices of the API server on")

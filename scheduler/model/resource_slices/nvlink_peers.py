@@ -17,12 +17,12 @@ _RANGE = re.compile(r"(\d{1,3})(?:-(\d{1,3}))?")
 
 
 def attribute(part: int) -> str:
-    """Return the name of the attribute for a part of the text."""
+    """Return the attribute name for a chunk of the NVLink text: ``nvlinkPeers``, ``nvlinkPeers1``, and so on."""
     return f"{ATTRIBUTE}{part or ''}"
 
 
 def texts(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
-    """Return the NVLinks of a GPU in parts of at most 64 bytes; () without NVLinks.
+    """Encode a GPU's NVLinks as attribute strings of at most 64 bytes each, or return () if it has none.
 
     Notes
     -----
@@ -43,7 +43,7 @@ def texts(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
 
 
 def parse(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
-    """Yield peer, number of links and GB/s of one link from a text of `texts`.
+    """Parse an ``nvlinkPeers`` attribute of `gpu` into (peer, link count, GB/s per link) tuples.
 
     Raises
     ------
@@ -66,7 +66,7 @@ def parse(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
 
 
 def _ranges(peers: set[int], gpu: int) -> Iterator[str]:
-    """Yield the peers as ranges, up to eight to an entry; the GPU itself only inside of a range."""
+    """Format GPU indexes as strings of up to eight ranges, such as ``0-3,5``. `gpu` itself only appears within a range."""
     runs: list[list[int]] = []
     for peer in sorted(peers):
         if runs and peer == runs[-1][-1] + 1:

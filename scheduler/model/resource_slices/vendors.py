@@ -1,6 +1,7 @@
-"""What differs between the DRA drivers that `whole_reader` reads. A further driver is one row.
+"""The vendor-specific details of the DRA drivers that `whole_reader` reads. Supporting another takes one entry.
 
-Muster's and NVIDIA's drivers have readers of their own, for partitions and shares. All drivers name a pool after its node.
+Muster's and NVIDIA's drivers have readers of their own, for partitions and shares. All drivers name a pool after its
+node.
 
 References
 ----------
@@ -17,18 +18,18 @@ from scheduler.model.resource_slices import nvidia_reader
 
 @dataclass(frozen=True, slots=True)
 class Vendor:
-    """How one driver publishes its devices.
+    """The attribute conventions of one vendor's DRA driver.
 
     Attributes
     ----------
     product : tuple of str
-        Attributes that may name the product; the first that a device has counts.
+        The attributes that may hold the product name. The first one present is used.
     other_types : tuple of str
-        Values of the attribute ``type`` that mean no whole device for containers.
+        The values of ``type`` for devices to ignore, such as partitions and passthrough devices.
     identities : tuple of str
-        Attributes that differ from node to node, beside those that do so with every driver.
+        Driver-specific attributes that differ from node to node, such as serial numbers.
     claim_size : str
-        The attribute that says how many devices a claim must have on a node; "" where any number will do.
+        The attribute with the number of devices that a claim must take on a node, or "" for any number.
     """
 
     product: tuple[str, ...] = ("productName", "model")
@@ -46,7 +47,7 @@ ACCELERATORS = {
 """Drivers whose whole devices Muster plans as GPUs."""
 
 NICS = {"dra.net": Vendor(identities=("mac", "ipv4", "ipv6"))}
-"""Drivers whose NICs Muster allocates where one claim asks for them together with GPUs."""
+"""The drivers whose NICs Muster allocates when a claim requests them together with GPUs."""
 
 WITH_OWN_READER = (claims.DRIVER, nvidia_reader.DRIVER)
 PLANNED = (*WITH_OWN_READER, *ACCELERATORS)
@@ -57,15 +58,15 @@ IDENTITIES = tuple(name for vendor in (*ACCELERATORS.values(), *NICS.values()) f
 
 
 def of(driver: str) -> Vendor:
-    """Return the row of a driver; the defaults for one that only a setting names."""
+    """Return a DRA driver's attribute conventions, or the defaults if it is not listed here."""
     return ACCELERATORS.get(driver) or NICS.get(driver) or DEFAULT
 
 
 def serving(whole: Mapping[str, int]) -> str:
-    """Return the driver whose devices are the GPUs of a node, by the whole devices of each there; "" for none.
+    """Choose the DRA driver that supplies a node's GPUs: the one with the most whole devices up to `MAX_GPUS`, or "".
 
-    A node has the GPUs of one source. This choice is made only where neither NVIDIA's driver nor a device plugin
-    serves it, so that an integrated GPU hides no others.
+    A node has one source of GPUs. This applies only if neither NVIDIA's driver nor a device plugin serves the node, so
+    that an integrated GPU cannot hide the others.
 
     >>> serving({"gpu.intel.com": 1, "gaudi.intel.com": 8}), serving({"gpu.intel.com": 64})
     ('gaudi.intel.com', '')

@@ -1,4 +1,4 @@
-"""From the whole devices of any DRA driver to the GPUs or NICs of a node, by the standard PCIe and NUMA attributes."""
+"""Reads any DRA driver's whole devices as a node's GPUs or NICs, using the standard PCIe and NUMA attributes."""
 
 import re
 from collections.abc import Container, Iterable, Sequence
@@ -10,7 +10,7 @@ from scheduler.model.resource_slices import fields, muster_reader, vendors
 
 
 def whole(published: Iterable[fields.PublishedDevice]) -> list[fields.PublishedDevice]:
-    """Return the devices that one claim gets whole, and that overlap no other.
+    """Filter out shareable, partitioned and passthrough devices, leaving those that are allocated whole.
 
     Raises
     ------
@@ -21,15 +21,15 @@ def whole(published: Iterable[fields.PublishedDevice]) -> list[fields.PublishedD
 
 
 def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:
-    """Return the node whose GPUs are some whole devices of one driver. It has no links.
+    """Build a node topology without links, treating each of one driver's whole devices as a GPU.
 
     Raises
     ------
     SliceError
     """
-    ordered = sorted(published, key=_order)  # drivers list them in no fixed order
+    ordered = sorted(published, key=_order)  # Drivers list devices in no fixed order.
     memory: dict[str, int] = {}
-    for d in ordered:  # a node has one model of a name, and a driver may call several cards "Unknown"
+    for d in ordered:  # A node can have only one model of each name, but a driver may call several cards "Unknown".
         memory[_product(d)] = max(d.mib("memory"), memory.get(_product(d), 0))
     models = {product: devices.GpuModel(product, "Unknown", mib) for product, mib in memory.items()}
     gpus = tuple(
@@ -45,10 +45,10 @@ def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.No
 def with_nics(
     machine: nodes.NodeTopology, published: Iterable[fields.PublishedDevice], in_use: Container[str] = ()
 ) -> nodes.NodeTopology:
-    """Return a node with the PCI devices of a network driver after its own NICs, as many as it can have.
+    """Return the node with a network DRA driver's PCI devices appended to its NICs, up to `MAX_NICS`.
 
-    Those `in_use` go first, then those with RDMA. A `Nic` has only what stays the same while a pod has the interface:
-    any other change would compile the fleet again. Selectors are evaluated on what is published.
+    Devices in `in_use` are preferred, then those with RDMA. Only attributes that stay constant while a pod uses the
+    interface are stored, because any change recompiles the topology. Selectors use the published attributes.
 
     Raises
     ------
@@ -72,7 +72,7 @@ def _product(d: fields.PublishedDevice) -> str:
 
 
 def _position(d: fields.PublishedDevice) -> dict[str, Any]:
-    """Return where a device is plugged in. Drivers had a ``numaNode`` of their own before there was a standard one."""
+    """Return a device's PCIe and NUMA location, falling back to the driver's own ``numaNode`` from before the standard."""
     standard = muster_reader.position(d)
     return standard if standard["numa"] >= 0 else standard | {"numa": d.number("numaNode")}
 
