@@ -1,1 +1,1 @@
-"""Questions to copies of the decision machine: when a gang will start, and how many more could."""
+"""Forecasts made on copies of the decision machine: when a gang will start, and how many more gangs would fit."""

@@ -1,7 +1,7 @@
-"""Which gangs came together, and whether such gangs run for about as long.
+"""Groups gangs that were submitted together into batches, and learns whether a batch has similar run times.
 
-A sweep of jobs is over early as a whole, or late. Requests of many people for the same devices say nothing of each other,
-however close they come. What earlier batches were like tells the two apart.
+The jobs of a parameter sweep all finish early or all finish late. Identical requests from different people are
+unrelated, however close in time. The history of earlier batches distinguishes the two cases.
 """
 
 import math
@@ -12,24 +12,25 @@ from typing import Any
 from scheduler.model import gangs
 
 TOGETHER_S = 300.0
-"""Gangs that ask for the same and come within so long are one batch."""
+"""Gangs with identical requests that are submitted within this time of the first form one batch."""
 
 KNOWN = 5000
-"""Gangs, batches and requests that are remembered."""
+"""The maximum number of entries in each history of gangs, batches or requests."""
 
 PAIRS = 10
-"""Pairs of run times that say whether batches are alike; before that they are taken for it."""
+"""The number of run time pairs needed to evaluate batches. Until then, a batch is assumed to have similar run times."""
 
 ALIKE = 0.7
-"""Run times within a batch differ by less than this share of what those of two batches differ by; chance then has less than half
-a part in them.
+"""A batch is correlated if its run times differ by less than this fraction of the difference between batches.
+
+Chance then explains less than half of the variance.
 """
 
 APART = 20
-"""Batches between two that are compared: people often submit the same again and again for a day."""
+"""How many batches apart two compared batches are, because people often resubmit the same job for a day."""
 
 WEIGHT = 0.05
-"""Of the latest pair in a mean."""
+"""The minimum weight of the newest sample in a moving average."""
 
 Asked = tuple[str, str, tuple[gangs.Role, ...]]
 """Tenant, template and roles of a gang."""
@@ -37,16 +38,10 @@ Asked = tuple[str, str, tuple[gangs.Role, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Differences:
-    """By how much the logarithms of run times differ, for gangs that ask for the same.
+    """How much the run times of identical gangs differ within and between batches, on a logarithmic scale.
 
-    Attributes
-    ----------
-    within, between : float
-        Means for two gangs of one batch, and of two batches.
-    pairs : int
-        Pairs of one batch that were compared.
-    firsts_s : tuple of float
-        The first run of each of the latest batches, oldest first.
+    `within` and `between` are moving averages, and `pairs` is the number of samples in `within`. `firsts_s` has the
+    first run time of each recent batch, oldest first.
     """
 
     within: float = 0.0
@@ -56,13 +51,13 @@ class Differences:
 
     @property
     def are_alike(self) -> bool:
-        """Return whether a batch says more of its gangs than others do."""
+        """Whether run times are clearly more similar within a batch than between batches. True while data is scarce."""
         return self.pairs < PAIRS or self.within < ALIKE * self.between
 
 
 @dataclass(slots=True, eq=False)
 class Batches:
-    """The batches of the latest gangs. Its values are never changed but replaced, so that copies can share them."""
+    """Tracks which recent gangs were submitted together. Values are replaced and never mutated, so copies share them."""
 
     _open: OrderedDict[Asked, tuple[float, str]] = field(default_factory=OrderedDict)
     _of: OrderedDict[str, str] = field(default_factory=OrderedDict)
@@ -71,12 +66,11 @@ class Batches:
     _differences: OrderedDict[Asked, Differences] = field(default_factory=OrderedDict)
 
     def copy(self) -> "Batches":
-        """Return a memory of its own."""
         memories = self._open, self._of, self._mixed, self._first_s, self._differences
         return Batches(*(memory.copy() for memory in memories))  # type: ignore[arg-type]
 
     def submitted(self, gang: gangs.Gang, now: float) -> None:
-        """Put a gang that comes into a batch."""
+        """Add a new gang to the current batch of identical gangs, or start a new batch after `TOGETHER_S`."""
         asked = gang.tenant, gang.template, gang.roles
         began, batch = self._open.pop(asked, (-math.inf, ""))
         if now - began > TOGETHER_S:
@@ -87,14 +81,17 @@ class Batches:
         remember(self._of, gang.name, batch)
 
     def ended(self, gang: gangs.Gang, ran_s: float) -> None:
-        """Compare the first two run times of a batch, and the first with that of an earlier batch."""
+        """Update the batch statistics with a finished gang's run time.
+
+        A batch's first run is compared with an earlier batch, and its second run with its first.
+        """
         asked, batch = (gang.tenant, gang.template, gang.roles), self._of.get(gang.name, gang.name)
         known = self._differences.pop(asked, Differences())
         first_s = self._first_s.get(batch)
         if first_s:
             within = _mean(known.within, ran_s, first_s, known.pairs)
             known = replace(known, within=within, pairs=known.pairs + 1)
-            self._first_s[batch] = 0.0  # the others of the batch would only say the same
+            self._first_s[batch] = 0.0  # Use only one pair from each batch.
         elif first_s is None:
             remember(self._first_s, batch, ran_s)
             others = known.firsts_s
@@ -103,19 +100,19 @@ class Batches:
         remember(self._differences, asked, known)
 
     def of(self, name: str) -> str:
-        """Return a name for all gangs that came together with one and run for about as long."""
+        """Return the ID of a gang's batch, or the gang's own name if the batch's run times are unrelated."""
         batch = self._of.get(name, name)
         return name if batch in self._mixed else batch
 
 
 def _mean(mean: float, one_s: float, other_s: float, known: int) -> float:
-    """Return a mean with one more pair."""
+    """Update a moving average with the absolute log ratio of two run times, given its number of earlier samples."""
     difference = abs(math.log(one_s / other_s))
     return mean + (difference - mean) * max(WEIGHT, 1 / (1 + known))
 
 
 def remember(memory: OrderedDict[Any, Any], key: object, value: object) -> None:
-    """Add what is new, and forget what is oldest."""
+    """Store a value in a bounded history, dropping the oldest entry if it is full."""
     memory[key] = value
     if len(memory) > KNOWN:
         memory.popitem(last=False)

@@ -1,7 +1,6 @@
-"""How many more gangs of a kind could start: now, after which others end, or never.
+"""Counts how many more copies of a gang could start now, and estimates when the next one could.
 
-They are counted by submitting them to a copy of the machine. So whatever holds gangs back counts as it would for them:
-quotas, the queue, nodes that are reserved for others, domains that they may not share.
+The copies are submitted to a copy of the machine, so quotas, the queue, reservations and anti-affinity all apply.
 """
 
 import bisect
@@ -18,10 +17,10 @@ from scheduler.placement import engine
 from scheduler.placement.feasibility import refusals
 
 COPY = "/copy-"
-"""Between the name of a gang and the number of its copy; no object of the API has such a name."""
+"""The separator between a gang's name and its copy number. No API object can have such a name."""
 
 STARTS = 2000
-"""Starts of other gangs that are looked at before it is said that nothing tells when the next one starts."""
+"""The maximum number of gang starts that are simulated before a start time is reported as unknown."""
 
 Start = tuple[float, Sequence[int]]
 """When a gang starts, and on which nodes."""
@@ -29,22 +28,22 @@ Start = tuple[float, Sequence[int]]
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What there is capacity for.
+    """How many copies of a gang could start now, and the outlook for one more.
 
     Attributes
     ----------
     now : int
-        Gangs that would start at once.
+        The number of copies that would start at once.
     refusal : Rejection or None
-        Why the next one would not; permanent for never. None where as many start as were asked for.
+        Why the next copy would not start, or None if all requested copies would.
     after : tuple of str
-        Gangs that run now where the next one is expected to start.
+        The gangs that now run on the nodes where the next copy is expected to start.
     wait_s : float
-        For how long the next one is expected to wait; infinite where nothing tells.
+        The expected wait of the next copy, or infinity if unknown.
     evicted : tuple of str
-        Gangs that would be evicted, shrunk or moved for those that start at once, where that is the policy.
+        The gangs that would be evicted, shrunk or moved for the copies that start.
     without : tuple of str
-        Gangs without which the next one would start at once, where such offers are made.
+        The gangs whose removal would let the next copy start, if `QueueConfig.offers` is set.
     """
 
     now: int
@@ -56,7 +55,7 @@ class Capacity:
 
 
 def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Capacity:
-    """Count the gangs like one that could start, up to `most`; changes nothing."""
+    """Count how many copies of a gang could start now, up to `most`, and forecast the next one. Changes nothing."""
     first = _copied(gang, 0)
     copies = equal_gangs.find(machine, first) if engine.never(first, machine.scoring) is None else None
     known = None if copies is None else equal_gangs.allowed(machine, copies, most)
@@ -81,9 +80,9 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Cap
 
 
 def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], most: int) -> int:
-    """Return how many copies of each of some gangs may run beside each other, up to `most`, where nothing else runs.
+    """Return an upper bound, at most `most`, on how many copies of all `wanted` gangs fit in an empty cluster and quota.
 
-    The fleet and the quotas provably can't hold one more; gangs that are bound by other rules than counts may need more capacity.
+    Constraints other than resource counts can make the real number lower.
     """
 
     def exceeds(number: int) -> bool:
@@ -95,7 +94,7 @@ def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang]
 
 
 def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
-    """Return one gang that fits wherever so many copies of each of some gangs do."""
+    """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
     [first, *others] = wanted
     if not others and equal_gangs.is_plain(first):
         return equal_gangs.joined(first, number)
@@ -108,9 +107,9 @@ def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
 
 
 def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.Copies) -> Capacity | None:
-    """Return the answer where so many start now and one more only lacks capacity; None where others may come between.
+    """Compute the capacity forecast from resource counts alone, or return None if it needs a simulation.
 
-    No gang is placed for it: how much is left does not depend on where these go, except with partitions.
+    That is the case if other gangs may interfere, or for MIG, where the remaining capacity depends on the placement.
     """
     parted = copies.number and gang.roles[0].request.mig
     if parted or machine.reservations.starving or machine.foreign.ending or machine.foreign.short:
@@ -135,9 +134,9 @@ def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equa
 def _together(
     machine: decision_machine.Machine, gang: gangs.Gang, number: int
 ) -> tuple[Capacity, decision_machine.Machine] | None:
-    """Return what `_submitted` does where so many gangs start and not one more, None where that needs one after the other.
+    """Simulate exactly `number` copies starting, by submitting them as one segmented gang to a copy of the machine.
 
-    They are submitted as one gang with a segment for each of them: the engine then places all at once.
+    Returns the result and that machine, or None if they do not all start or one more starts too.
     """
     trial, joined = machine.copy(), equal_gangs.joined(_copied(gang, 0), number)
     trial.handle(events.GangSubmitted(joined), machine.now)
@@ -149,7 +148,7 @@ def _together(
 
 
 def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.Gang) -> reasons.Rejection:
-    """Return why a copy of a gang did not start."""
+    """Extract the rejection of `copied` from a list of effects, and rename it to `gang`."""
     [refusal] = [
         replace(effect.rejection, gang=gang.name)
         for effect in answer
@@ -161,14 +160,15 @@ def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.G
 def _submitted(
     machine: decision_machine.Machine, gang: gangs.Gang, most: int
 ) -> tuple[Capacity, decision_machine.Machine]:
-    """Submit gangs like one to a copy of the machine until one does not start; return what came of it, and the copy."""
+    """Submit up to `most` copies of a gang to a copy of the machine until one waits; return the result and that machine."""
     trial = machine.copy()
     evicted: dict[str, None] = {}
     for number in range(most):
         copied = _copied(gang, number)
         answer = trial.handle(events.GangSubmitted(copied), machine.now)
         gone = (effect.gang.name for effect in answer if _loses_pods(effect))
-        evicted |= dict.fromkeys(name for name in gone if name in machine.held)  # copies may move for each other
+        # Omit the copies, which may be moved for each other.
+        evicted |= dict.fromkeys(name for name in gone if name in machine.held)
         if copied.name not in trial.held:
             return Capacity(number, _refusal(answer, gang, copied), evicted=tuple(evicted)), trial
     return Capacity(most, evicted=tuple(evicted)), trial
@@ -179,33 +179,34 @@ def _loses_pods(effect: effects.Effect) -> bool:
 
 
 def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int:
-    """Return how many gangs like one would start at once, up to `most`; changes nothing."""
+    """Return how many copies of a gang would start now, up to `most`, without changing the machine."""
     counted = equal_gangs.count(machine, _copied(gang, 0), most)
     return _submitted(machine, gang, most)[0].now if counted is None else counted
 
 
 def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
-    """Return whether so many copies of each of some gangs would start at once beside each other; changes nothing."""
+    """Return whether `number` copies of every wanted gang would all start now, without changing the machine."""
     leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
     trial, copies = machine.copy(), [_copied(gang, copied, leaders) for gang in wanted for copied in range(number)]
     for copied in copies:
         trial.handle(events.GangSubmitted(copied), machine.now)
         if copied.name not in trial.held:
             return False
-    return all(copied.name in trial.held for copied in copies)  # a higher-priority one may have taken another's place
+    # A higher-priority copy may have preempted an earlier one.
+    return all(copied.name in trial.held for copied in copies)
 
 
 def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
-    """Return a gang like one, of a name that no gang has; a follower of one of some leaders follows that one's copy."""
+    """Return a uniquely named copy of a gang. Its parents in `leaders` are replaced by their copies of the same number."""
     parents = tuple(f"{name}{COPY}{number}" if name in leaders else name for name in gang.parents)
     return replace(gang, name=f"{gang.name}{COPY}{number}", parents=parents)
 
 
 def _behind(trial: decision_machine.Machine, name: str) -> Start | None:
-    """Return when and where a gang starts that waits among others."""
+    """Run `trial` forward until the named waiting gang starts; return the time and its nodes, or None if it does not."""
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float | None:
-        return math.inf if COPY in gang.name else trial.runs.expected_s(gang, ran_s)  # what is asked for is to stay
+        return math.inf if COPY in gang.name else trial.runs.expected_s(gang, ran_s)  # The copies never finish.
 
     held = list(trial.held)
     ends = expected_ends.in_order(expected_ends.of(trial, held), held)

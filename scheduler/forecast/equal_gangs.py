@@ -1,7 +1,7 @@
-"""How many equal gangs would start at once, from counts alone: no gang is placed, and no machine copied.
+"""A fast path that counts how many identical gangs would start now, without placing them or copying the machine.
 
-That is certain for gangs of equal pods which are bound to nothing but one domain, where no other gang could start, leave or get
-nodes of its own before them. In all other states a copy of the machine has to decide.
+It is exact for simple gangs (see `is_plain`), provided that no other gang could start, be evicted or get nodes reserved
+first. All other cases need a simulation.
 """
 
 import sys
@@ -21,12 +21,9 @@ from scheduler.snapshot import snapshots
 
 
 def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int | None:
-    """Return how many gangs like one would start, up to `most`; None where counts do not tell.
+    """Return how many copies of a gang would start now, up to `most`, or None if counting alone cannot decide.
 
-    Parameters
-    ----------
-    gang : Gang
-        Of a name that the machine does not know.
+    The gang's name must be new to the machine.
     """
     if engine.never(gang, machine.scoring) is not None:
         return 0
@@ -35,9 +32,9 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int
 
 
 def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> int | None:
-    """Return how many of the gangs that fit start, up to `most`: all that the tenant's quota allows.
+    """Limit the number of fitting copies by `most` and by the tenant's quota.
 
-    None where some of them would borrow and nodes are reserved, since the reservation may exclude only those.
+    Returns None if some copies would borrow while nodes are reserved, since the reservation may exclude only those.
     """
     number = min(most, certain.number)
     if not machine.ledger.quotas:
@@ -48,12 +45,9 @@ def allowed(machine: decision_machine.Machine, certain: "Copies", most: int) -> 
 
 
 def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None":
-    """Return the gangs like one that fit; None where counts do not tell.
+    """Count how many copies of a gang fit now and on which nodes, or return None if counting alone cannot decide.
 
-    Parameters
-    ----------
-    gang : Gang
-        One that the empty fleet could hold.
+    The gang must be able to fit in an empty cluster.
     """
     config, expected_s = machine.config, machine.runs.expected_s(gang)
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
@@ -62,7 +56,7 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
     if any(machine.queue.past_priority_deadline(machine.now, gang.priority)):
-        return None  # its submission may cause a reservation
+        return None  # Submitting the gang could trigger a reservation.
     deadline, lasts_s = machine.now, 0
     if config.mode == "quick":
         own_s = machine.expected_s(gang)
@@ -77,7 +71,7 @@ def find(machine: decision_machine.Machine, gang: gangs.Gang) -> "Copies | None"
 
 
 def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
-    """Return one gang that has the pods of several plain gangs, those of each in a domain of the level that they need."""
+    """Merge `number` copies of a single-role gang into one gang, with a segment at the required level for each copy."""
     [role] = gang.roles
     level = gang.constraint.required or role.constraint.required
     segment = gangs.Segment(level=level, size=role.count) if level and role.count > 1 else None
@@ -88,18 +82,18 @@ def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Copies:
-    """As many plain gangs as start at once: how many pods each node gets, on the first nodes of each domain.
+    """The number of copies of a simple gang that fit now, assuming that they fill the first nodes of each domain.
 
     Attributes
     ----------
-    number : int
     asked : Gang
-        One of them, as the engine is asked for it.
+        One copy, as prepared for the engine.
     free : Snapshot
-        What is free before they start.
+        The free capacity before the copies start.
     held : Capacity
-        How many such pods there is capacity for then.
+        How many of their pods each node and domain of `free` can take.
     pods : ndarray of int64, shape (N,)
+        How many of their pods each node gets.
     """
 
     number: int
@@ -110,19 +104,19 @@ class Copies:
     pods: NDArray[np.int64]
 
     def left(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
-        """Return how many more pods fit beside them when more is free."""
+        """Return how many more such pods fit in each node and domain of the snapshot `later`, on top of these copies."""
         counts = node_capacity.pods_that_fit(later, self.scoring.demand(self.asked.roles[0].request))
         return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.held.bounds)
 
     def grants(self) -> tuple[snapshots.Grant, ...]:
-        """Return devices for all of them."""
+        """Choose concrete devices for the pods of all copies."""
         nodes, pod = np.flatnonzero(self.pods), self.scoring.demand(self.asked.roles[0].request)
         rule = self.scoring.for_gang(self.asked).policy.spec.gangs.devices
         return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
 
 
 def _copies(machine: decision_machine.Machine, asked: gangs.Gang, none: bool) -> Copies:
-    """Return as many gangs like one as there is capacity for, or none of them."""
+    """Count the copies of a gang that fit in the capacity available to it. With `none`, report zero copies."""
     [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.open_to(asked)
     held = capacity(free, asked, machine.scoring)
     domain = tree.ancestor[held.bounds.required]
@@ -133,14 +127,14 @@ def _copies(machine: decision_machine.Machine, asked: gangs.Gang, none: bool) ->
 
 
 def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring) -> domain_capacity.Capacity:
-    """Return how many pods of a plain gang every node and domain can take."""
+    """Return how many pods of a single-role gang each node and domain can take."""
     [role] = asked.roles
     limit = domain_capacity.bounds(free.topology.tree, asked.constraint, role)
     return role_choice.capacity(free, scoring.demand(role.request), limit)
 
 
 def is_plain(gang: gangs.Gang) -> bool:
-    """Return whether a gang has equal pods, needs all of them, and is bound to nothing but one domain."""
+    """Return whether a gang has one role, a fixed size, and no placement rules beyond node selection and one domain."""
     role = gang.roles[0]
     pod = role.request
     bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
@@ -149,7 +143,7 @@ def is_plain(gang: gangs.Gang) -> bool:
 
 
 def _rests(machine: decision_machine.Machine) -> bool:
-    """Return whether another pass over the queue would change nothing, and would not free capacity."""
+    """Return whether the machine is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
     if config.mode not in ("skip", "quick") or config.preempt or config.defragment:
         return False

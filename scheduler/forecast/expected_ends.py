@@ -1,4 +1,4 @@
-"""When each gang that holds devices is expected to end: what `MachineState.expected_end` says, for thousands of gangs at once."""
+"""Estimates the end times of thousands of running gangs at once, like `MachineState.expected_end` without time limits."""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -12,7 +12,7 @@ Floats = NDArray[np.float64]
 
 
 def of(state: machine_state.MachineState, held: Sequence[holdings.Holding]) -> Floats:
-    """Return the expected end of each gang."""
+    """Return the expected end time of each gang in `held`, from the run times of similar gangs."""
     table, rows = state.read_holdings.read(held)
     ran_s, alike = table.earlier_s[rows] + state.now - table.since[rows], table.alike[rows]
     nearest = [state.runs.nearest(gang) for gang in table.asks.values()]
@@ -28,7 +28,7 @@ def of(state: machine_state.MachineState, held: Sequence[holdings.Holding]) -> F
 
 
 def first(ends: Floats, most: int) -> list[int]:
-    """Return the rows of the earliest ends, in their order.
+    """Return the indexes of the `most` earliest end times, earliest first.
 
     >>> first(np.array([30.0, 10.0, 20.0, 10.0]), 3)
     [1, 3, 2]
@@ -40,6 +40,6 @@ def first(ends: Floats, most: int) -> list[int]:
 
 
 def in_order(ends: Floats, held: Sequence[holdings.Holding]) -> Iterator[tuple[float, int, str]]:
-    """Yield each end with the number of the gang's start and its name, sorted by all of these."""
+    """Lazily yield (end time, decision number, gang name) for each holding, in sorted order."""
     for end, same in itertools.groupby(np.argsort(ends), ends.__getitem__):
         yield from sorted((float(end), held[row].decision, held[row].gang.name) for row in same)

@@ -1,6 +1,6 @@
-"""What will become of the gangs that wait: the machine itself decides on, as if every gang ended when it is expected to.
+"""Simulates the future of the queue by running a copy of the machine, with every gang finishing when expected.
 
-The copy is driven like any machine, so that quotas, the order of the queue, reserved nodes and topology count as they will.
+The copy handles ordinary events, so quotas, queue order, reservations and topology all apply.
 """
 
 import heapq
@@ -12,34 +12,34 @@ from scheduler.gang import deadlines, decision_machine, effects, events
 from scheduler.model import gangs
 
 Lasts = Callable[[gangs.Gang, float], float | None]
-"""For how long a gang is taken to run in all that has run for some seconds, None where nothing tells and infinite for ever."""
+"""Estimates a gang's total run time from the time it has already run. None means unknown, and infinity never ending."""
 
 Arrival = tuple[float, gangs.Gang]
-"""When a gang comes."""
+"""A submission time and the gang."""
 
 End = tuple[float, int, str]
-"""When a gang ends, the number of its start, and its name."""
+"""A gang's end time, the number of the decision that started it, and its name."""
 
 NO_GANG = -1
-"""Stands for the number of the start in the end of another holder."""
+"""The decision number in the `End` of a foreign holder, which no decision started."""
 
 
 @dataclass(slots=True, eq=False)
 class Future:
-    """A machine that goes on without the outside.
+    """A discrete-event simulation that runs a decision machine forward in virtual time.
 
     Parameters
     ----------
     machine : Machine
-        A copy: it is changed.
+        It is modified, so pass a copy.
     lasts : callable
-        Usually `RunTimes.expected_s`.
+        The run time estimator, usually `RunTimes.expected_s`.
     arrivals : iterator of Arrival
-        Gangs that will come, in order.
+        The future submissions, in time order.
     running : iterator of End, optional
-        Gangs that run now and will end, in order; by default `lasts` is asked for each of them.
+        The ends of the currently running gangs, in time order. By default they are estimated with `lasts`.
     leaving : mapping of str to float
-        Holders that are no gangs, with the seconds in which they are gone.
+        Foreign holders, each with the seconds until it is gone.
     """
 
     machine: decision_machine.Machine
@@ -53,7 +53,7 @@ class Future:
     def __post_init__(self) -> None:
         self.now = self.machine.now
         for holding in self.machine.held.expired(math.inf):
-            self.machine.held.confirm(holding.gang.name)  # else what is being written now would be taken back
+            self.machine.held.confirm(holding.gang.name)  # Otherwise plans still being written would expire.
         if self.running is None:
             for holding in self.machine.held:
                 self._expect(holding.gang, holding.decision, holding.ran_s(self.now))
@@ -62,12 +62,12 @@ class Future:
         self._follow()
 
     def starts(self) -> Iterator[tuple[float, str]]:
-        """Yield the gangs that start from now on, with their times, until nothing runs any more."""
+        """Run the simulation, and yield the time and name of each gang that starts."""
         for time, names in self.steps():
             yield from ((time, name) for name in names)
 
     def steps(self) -> Iterator[tuple[float, list[str]]]:
-        """Yield the time of each event from now on, with the gangs that start then, until nothing runs any more."""
+        """Run the simulation until no gang is left to finish, yielding each event's time and the gangs that it starts."""
         coming = next(self.arrivals, None)
         while self._ends or self.machine.next_deadline() < math.inf:
             tick, arrives = self.machine.next_tick(), math.inf if coming is None else coming[0]
@@ -82,12 +82,13 @@ class Future:
                 self._follow()
                 if decision == NO_GANG:
                     yield self._handle(events.Vacated(name), time)
-                elif name in self.machine.held and self.machine.held[name].decision == decision:  # else it was evicted
-                    # It is cancelled, not finished: a machine learns from what has finished.
+                # Skip gangs that were evicted meanwhile.
+                elif name in self.machine.held and self.machine.held[name].decision == decision:
+                    # Cancel it, because `GangFinished` would add the simulated run to the run time history.
                     yield self._handle(events.GangCancelled(name), time)
 
     def _handle(self, event: events.Event, time: float) -> tuple[float, list[str]]:
-        """Let the machine decide; return the time and who starts."""
+        """Feed one event to the machine, confirm the starts and schedule their ends; return the time and the started gangs."""
         self.now = max(self.now, time)
         names = []
         for effect in self.machine.handle(event, self.now):
@@ -100,7 +101,7 @@ class Future:
         return self.now, names
 
     def _follow(self) -> None:
-        """Look at one more of the gangs that ran from the start: one of them that comes next is always among the ends."""
+        """Move the next entry of `running` to the heap of ends, so that the heap always has the earliest pending one."""
         following = next(self.running, None) if self.running else None
         if following is not None:
             heapq.heappush(self._ends, following)

@@ -1,6 +1,6 @@
-"""When there is capacity for one more gang of equal pods that lacks nothing else, and whose devices it gets then.
+"""Estimates when one more simple gang will fit, and which running gangs it has to wait for.
 
-Gangs are taken to leave when they are expected to end. Nothing is placed as long as counts tell.
+Running gangs are assumed to finish when expected. The engine is only called if counting GPUs is not enough.
 """
 
 import math
@@ -16,22 +16,18 @@ from scheduler.placement.feasibility import domain_capacity, leavers
 from scheduler.snapshot import bulk, snapshots
 
 COUNTED = 128
-"""Gangs that end first, and whose GPUs are counted before the engine is asked."""
+"""How many of the earliest-finishing gangs are checked by counting GPUs, before the engine is used."""
 
 FURTHER = 8
-"""So many times more gangs are looked at, until there is capacity, where these GPUs were not enough."""
+"""The factor by which the set of finishing gangs grows each time it does not free enough capacity."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Room:
-    """The first moment with capacity for one more gang beside its copies, if nothing else starts.
+    """The earliest time at which one more gang fits on top of `copies`, if no other gang starts.
 
-    Attributes
-    ----------
-    free : Snapshot
-        What is free then, and what the copies hold.
-    held : Capacity
-        How many more pods of it every node and domain can take then.
+    `free` is the capacity at that time, before subtracting the copies. `held` is how many more pods each node and
+    domain can take after subtracting them.
     """
 
     copies: equal_gangs.Copies
@@ -40,14 +36,14 @@ class Room:
     held: domain_capacity.Capacity
 
     def left(self) -> snapshots.Snapshot:
-        """Return what is free then."""
+        """Return a snapshot of the capacity that is free at `time`, with the copies allocated."""
         left = self.free.copy()
         bulk.take_all(left, self.copies.grants())
         return left
 
 
 def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room | None:
-    """Return when one more gang fits, None for never."""
+    """Find the earliest time at which finishing gangs free enough capacity for one more copy, or return None."""
     held, asked, scoring = list(machine.held), copies.asked, machine.scoring
     if not held:
         return None
@@ -56,7 +52,7 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room 
     order = expected_ends.first(ends, COUNTED)
     leaving = (held[row].placement.grants for row in order)
     least = leavers.least(copies.free, scoring.demand(role.request), copies.held, role.count, leaving)
-    soon = order[:least]  # with fewer gone there is no capacity
+    soon = order[:least]  # At least this many gangs must finish.
     later = copies.free.copy()
     bulk.release_all(later, [grant for row in soon for grant in held[row].placement.grants])
     pods = copies.left(later)
@@ -76,7 +72,7 @@ def find(machine: decision_machine.Machine, copies: equal_gangs.Copies) -> Room 
 
 
 def is_contested(machine: decision_machine.Machine, room: Room) -> bool:
-    """Return whether a gang that waits could start by then too, or have nodes reserved for it."""
+    """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
     config, waiting = machine.config, machine.queue.waiting.values()
     if config.mode == "quick":
         starving = any(entry.first_deadline <= room.time for entry in waiting)
@@ -90,16 +86,16 @@ def is_contested(machine: decision_machine.Machine, room: Room) -> bool:
 
 
 def _could_start(machine: decision_machine.Machine, free: snapshots.Snapshot, gang: gangs.Gang) -> bool:
-    """Return whether a gang that waits may fit; taken for granted where more is open to it than to others."""
+    """Return whether a waiting gang may fit in `free`. Always True if it can use capacity that other gangs cannot."""
     if machine.open_to(gang) is not machine.snapshot:
         return True
     return engine.fits(free, machine.asked(gang), machine.scoring, machine.tiers)
 
 
 def users(machine: decision_machine.Machine, room: Room) -> tuple[str, ...]:
-    """Return the gangs that run now on the nodes which one more gang gets when it fits.
+    """Return the names of the gangs that now run on the nodes which the next copy is forecast to get.
 
-    The policy is only asked where its choice matters: where there is enough capacity without the nodes of one of them.
+    The engine is only called if its choice of nodes could change the result.
     """
     tree, [role], pods = room.free.topology.tree, room.copies.asked.roles, room.held.pods
     able = np.flatnonzero((room.held.whole >= role.count) & (tree.level == room.held.bounds.required))

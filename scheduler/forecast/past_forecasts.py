@@ -1,8 +1,8 @@
-"""How forecasts ended, and how far the next ones therefore reach.
+"""Calibrates the width of start time intervals against the actual starts.
 
-The futures of a forecast know only what the past was like, so that on one cluster their intervals are too wide and on another too
-narrow. Each start before or after its interval moves that end a little away from the median, and each other start moves it a
-little nearer. Hence a tenth of the starts comes before the interval and a tenth after it in the long run, whatever cluster it is.
+Simulated intervals are too wide on some clusters and too narrow on others. A start outside its interval moves that
+bound slightly away from the median, and any other start moves it slightly closer. In the long run, a tenth of the
+starts then fall before the interval and a tenth after it.
 
 Source: Gibbs and Candès, "Adaptive conformal inference under distribution shift" (NeurIPS 2021).
 """
@@ -15,24 +15,23 @@ from scheduler.forecast import start_times
 from scheduler.gang import effects, events
 
 STEP = 0.01
-"""By how much a start outside moves the logarithm of an end's distance. Many gangs start at once and say the same: with steps of
-0.05, the intervals are too wide after each busy day.
+"""The learning rate for the logarithm of a stretch factor.
+
+Gangs that start together give correlated samples, so 0.05 makes the intervals too wide after each busy day.
 """
 
 FARTHEST = 4.0
-"""The ends are at most so many times farther than the futures say, or nearer. Else hundreds of gangs that wait for the same, and
-start at once, would leave intervals that say nothing.
+"""The maximum factor by which an interval is widened or narrowed.
+
+Without it, hundreds of gangs that start at the same moment would make the intervals useless.
 """
 
 
 @dataclass(slots=True, eq=False)
 class PastForecasts:
-    """What was first said of each gang that still waits, and what those that have started tell.
+    """Calibrates start time intervals by comparing each gang's first forecast with its actual start.
 
-    Attributes
-    ----------
-    early, late : float
-        How many times farther from the median the ends of an interval are than the futures say.
+    `early` and `late` are the learned stretch factors for the lower and the upper bound.
     """
 
     early: float = 1.0
@@ -40,20 +39,14 @@ class PastForecasts:
     _said: dict[str, start_times.Expected] = field(default_factory=dict)
 
     def say(self, expected: Mapping[str, start_times.Expected], now: float) -> dict[str, start_times.Expected]:
-        """Return what is to be said of gangs that wait, by what futures say of them.
-
-        Parameters
-        ----------
-        now : float
-            When these futures began.
-        """
+        """Return the calibrated forecasts to report, and store each gang's first one. `now` is when the simulations began."""
         said = {name: start.stretched(now, self.early, self.late) for name, start in expected.items()}
         for name, start in said.items():
             self._said.setdefault(name, start)
         return said
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        """Learn from the gangs that start."""
+        """Update the calibration for each gang that the effects start, and drop the forecasts of gangs that are gone."""
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self._said.pop(event.name, None)
         for effect in follows:
@@ -66,6 +59,6 @@ class PastForecasts:
 
 
 def _moved(reach: float, outside: bool) -> float:
-    """Return how far an end reaches after one more start."""
+    """Return a bound's stretch factor after one start: larger if the start was outside that bound, otherwise smaller."""
     share = start_times.SHARES[0]
     return min(FARTHEST, max(1 / FARTHEST, reach * math.exp(STEP * (outside - share))))

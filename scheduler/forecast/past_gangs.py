@@ -1,6 +1,7 @@
-"""What gangs did lately: which came, which of them belong together, and for how long they ran.
+"""The recent history of submissions and run times, from which start time forecasts are simulated.
 
-The first of a batch to end say most about the others. Before that a batch counts once, however many gangs it had.
+The first finished gangs of a batch (gangs submitted together) best predict the rest. For other gangs, each batch counts
+as one sample regardless of its size.
 """
 
 import functools
@@ -14,39 +15,37 @@ from scheduler.gang import effects, events, holdings, run_times
 from scheduler.model import gangs
 
 LATEST = 500
-"""Gangs that are expected to come again."""
+"""The maximum number of recent submissions that are replayed as future arrivals."""
 
 LONGEST_S = 86_400.0
-"""Those that came longer ago than this are not expected again."""
+"""The maximum age of a submission that is replayed."""
 
 LEAST_S = 1800.0
-"""What has been seen for less time says nothing yet."""
+"""The minimum observation time before submissions are replayed."""
 
 BATCHES = 50
-"""Batches of a kind that are remembered."""
+"""The number of batches that are remembered for each category of gangs."""
 
 ENOUGH = 5
-"""Batches of a kind that say how long its gangs run."""
+"""The number of batches that a category needs before its run times are used."""
 
 AGAIN = "/again-"
-"""Between the name of a gang and the number of its return; no object of the API has such a name."""
+"""The separator between a gang's name and its replay number. No API object can have such a name."""
 
 
 @dataclass(slots=True, eq=False)
 class PastGangs:
-    """The latest gangs with the times of their submission, and the run times of those that have ended.
-
-    Its values are never changed but replaced, so that copies can share them.
+    """The recent submissions and run times of gangs. Values are replaced and never mutated, so copies share them.
 
     Parameters
     ----------
     since : float
-        From when on everything was seen.
+        The time from which the history is complete.
     ending : dict of str to float
-        Gangs whose pods are being deleted for good, with the seconds in which the last of them has to be gone; infinite for
-        gangs that run until somebody removes them.
+        Terminating gangs, each with the seconds until its last pod must be gone. The value is infinite for gangs that
+        run until they are deleted.
     leaving : dict of str to float
-        The same for holders that are no gangs, as pods become whose gang has ended.
+        The same for foreign holders, such as the remaining pods of a finished gang.
     """
 
     since: float
@@ -59,18 +58,17 @@ class PastGangs:
     leaving: Mapping[str, float] = field(default_factory=dict)
 
     def copy(self) -> "PastGangs":
-        """Return a memory of its own."""
         memories = self._latest, self._batches, self._ran_s, self._kinds, self._running, dict(self.ending)
         copies = (memory.copy() for memory in (*memories, dict(self.leaving)))
         return PastGangs(self.since, *copies)  # type: ignore[arg-type]
 
     def adopt(self, held: holdings.Holdings, now: float) -> None:
-        """Take note of the gangs that run already."""
+        """Record the start times of the gangs that are already running."""
         for holding in held:
             self._running[holding.gang.name] = holding.gang, now - holding.ran_s(now)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        """Remember an event of the machine, and what followed."""
+        """Update the history from one machine event and its effects: submissions, starts, evictions and finishes."""
         match event:
             case events.GangSubmitted(gang):
                 self._submitted(gang, now)
@@ -86,14 +84,14 @@ class PastGangs:
                 self._running.pop(effect.gang.name, None)
 
     def _submitted(self, gang: gangs.Gang, now: float) -> None:
-        """Remember a gang that comes."""
+        """Record a submission, assign it to a batch, and drop the oldest submissions beyond the limits."""
         self._latest.append((now, gang))
         while len(self._latest) > LATEST or self._latest[0][0] < now - LONGEST_S:
             self.since = self._latest.popleft()[0]
         self._batches.submitted(gang, now)
 
     def _ended(self, gang: gangs.Gang, ran_s: float) -> None:
-        """Learn from a gang that has ended."""
+        """Record a finished gang's run time under its batch, and the batch under the gang's categories."""
         batch, ran_s = self.batch(gang.name), max(1.0, ran_s)
         self._batches.ended(gang, ran_s)
         batches.remember(self._ran_s, batch, (*self._ran_s.pop(batch, ()), ran_s))
@@ -102,16 +100,17 @@ class PastGangs:
             batches.remember(self._kinds, kind, (*others, batch)[-BATCHES:])
 
     def batch(self, name: str) -> str:
-        """Return a name for all gangs that came together with one and run for about as long."""
+        """Return the ID shared by gangs that were submitted together and have similar run times. Each replay has its own."""
         first, again, number = name.partition(AGAIN)
         return f"{self._batches.of(first)}{again}{number}"
 
     def runs(self, gang: gangs.Gang, ran_s: float) -> list[float]:
-        """Return run times that a gang may have that has run for some seconds, in order; none where nothing tells."""
+        """Return sorted sample run times above `ran_s` for a gang, from its batch or else from similar batches, or []."""
         own = [seconds for seconds in self._ran_s.get(self.batch(gang.name), ()) if seconds > ran_s]
         if own:
             return sorted(own)
-        others = () if gang.expected_s else run_times.other_kinds(gang)  # a declaration says more than other work
+        # A declared run time is a better guide than other templates.
+        others = () if gang.expected_s else run_times.other_kinds(gang)
         for kind in (*run_times.own_kinds(gang), *others):
             known = self._kinds.get(kind, ())
             if len(known) >= ENOUGH:
@@ -120,14 +119,10 @@ class PastGangs:
         return []
 
     def again(self, now: float, begin: float) -> Iterator[futures.Arrival]:
-        """Yield the gangs that are expected from now on, without end: the latest once more, at the same distances.
+        """Yield predicted future submissions by replaying the recent ones in an endless loop, with the same spacing.
 
-        Nothing else says how many small gangs will overtake a large one.
-
-        Parameters
-        ----------
-        begin : float
-            Where in the past the repetition begins, from 0 to below 1.
+        This models the small gangs that will overtake a large one. `begin`, in [0, 1), is the offset into the history.
+        Nothing is yielded if the history is too short.
         """
         since = max(self.since, now - LONGEST_S)
         span_s = now - since
@@ -144,5 +139,5 @@ class PastGangs:
 
 @functools.lru_cache(maxsize=batches.KNOWN)
 def _median(runs: tuple[float, ...]) -> float:
-    """Return the median of the run times of a batch; a forecast asks for it thousands of times."""
+    """Return the median of a batch's run times. This is cached, because a forecast needs it thousands of times."""
     return statistics.median_high(runs)

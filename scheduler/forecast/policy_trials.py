@@ -1,6 +1,6 @@
-"""What other scoring policies would change: two machines get the same gangs, one with the policies in force and one with others.
+"""Compares scoring policies by feeding the same gangs to two machines, with the current and the proposed policies.
 
-Both are driven in the same way, so what this model leaves out is left out of both. A gang runs equally long wherever it is.
+Both sides share the model's simplifications. In particular, a gang's run time does not depend on its placement.
 """
 
 import heapq
@@ -23,20 +23,17 @@ Change = Callable[[scoring_policies.Assignment], scoring_policies.Assignment]
 """Returns the policies to try, given those in force."""
 
 NEWEST = 500
-"""Of a live cluster, so many running gangs are placed again, and so many waiting ones; it bounds the time of an answer."""
+"""The maximum number of running gangs, and of waiting gangs, that a live comparison replays. It bounds the latency."""
 
 KINDS_OF_PODS = 16
-"""Stranded GPUs are measured against so many of the most frequent requests, as in the metric `muster_fragmented_gpus`."""
+"""How many of the most frequent requests define stranded GPUs, as in the metric `muster_fragmented_gpus`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """When a gang started and ended. If it starts at another time, its end moves with it.
+    """A gang's original start and end, and the event that ends it. A replay preserves the duration.
 
-    Attributes
-    ----------
-    order : int
-        Of its end among the steps of the same time.
+    `order` positions the end among the steps with the same time.
     """
 
     start: float
@@ -47,7 +44,7 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An event from outside; `run` comes with the submission of a gang that ends."""
+    """One timed input event of a replay. `run` accompanies the submission of a gang that will finish."""
 
     now: float
     order: int
@@ -57,7 +54,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """Where and when a gang first starts; the bandwidth is 0 for one GPU, and for unknown links."""
+    """The placement and wait of a gang's first start in a replay. Bandwidth is 0 for one GPU or unknown links."""
 
     nodes: tuple[str, ...]
     domain: str
@@ -68,7 +65,7 @@ class Start:
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """A gang that would get other nodes, another bandwidth or another wait; None where it does not start."""
+    """A gang's start under the current policies (`before`) and the proposed ones (`after`); None if it does not start."""
 
     gang: str
     gpus: int
@@ -82,7 +79,7 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """One side of a comparison. Bandwidth and waits are of the gangs that start on both sides."""
+    """Summary statistics for one set of policies. Bandwidth and waits only cover gangs that start under both sets."""
 
     started: int
     mean_bandwidth_mb_s: int
@@ -93,7 +90,7 @@ class Figures:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """Both sides, and the gangs that differ, the largest first."""
+    """The result of a policy comparison: statistics before and after, and the gangs that differ, largest first."""
 
     gangs: int
     elsewhere: int
@@ -104,14 +101,9 @@ class Comparison:
 
 @dataclass(slots=True, eq=False)
 class Side:
-    """One machine, with the ends of the gangs that it has started.
+    """One of the two simulations in a policy comparison: a machine, and the starts that it has decided.
 
-    Attributes
-    ----------
-    submitted : list of (Gang, float)
-        Each with the time since which it waits. A name may come again.
-    starts : dict of int to Start
-        By the place in `submitted`.
+    `submitted` lists each gang with its submission time, and may repeat a name. `starts` is keyed by index into it.
     """
 
     machine: decision_machine.Machine
@@ -125,12 +117,13 @@ class Side:
         self.take(Step(self.machine.now, 0, events.PoliciesChanged(self.machine.scoring.assignment)))
 
     def take(self, step: Step) -> None:
-        """Decide all that comes before a step, and then the step."""
+        """Advance the simulation to a step's time, then feed its event to the machine, adapted to this side's state."""
         self.advance(step.now, step.order)
         event = step.event
         match event:
             case events.GangSubmitted(gang):
-                if self.machine.knows(gang.name):  # its namesake has started late, and would have been replaced by now
+                # An earlier gang of this name started late here, and would have been replaced by now.
+                if self.machine.knows(gang.name):
                     self._decide(events.GangCancelled(gang.name), step.now)
                 self._latest[gang.name] = len(self.submitted), step.run
                 self.submitted.append((gang, step.now - event.waited_s))
@@ -143,7 +136,7 @@ class Side:
         self._decide(event, step.now)
 
     def advance(self, now: float, order: int = 0) -> None:
-        """Decide the ends of gangs, and the machine's own timers, up to a time."""
+        """Process the gang completions and machine timers that come before `now`."""
         ticked = -math.inf
         while True:
             tick, end = self.machine.next_tick(), self._ends[0][:2] if self._ends else (math.inf, 0)
@@ -156,14 +149,15 @@ class Side:
                 return
 
     def drain(self) -> None:
-        """Go on until no gang waits, or none ends any more."""
+        """Run the simulation until the queue is empty or no running gang is left to finish."""
         while self._ends and self.machine.queue.waiting:
             self.advance(self._ends[0][0], self._ends[0][1] + 1)
 
     def _end_next(self) -> None:
         time, _, decision, name = heapq.heappop(self._ends)
         run = self._latest[name][1]
-        if run and name in self.machine.held and self.machine.held[name].decision == decision:  # else it was evicted
+        # Skip gangs that were evicted meanwhile.
+        if run and name in self.machine.held and self.machine.held[name].decision == decision:
             self._decide(run.ending, time)
 
     def _decide(self, event: events.Event, now: float) -> None:
@@ -189,7 +183,7 @@ def _start(placement: placements.Placement, snapshot: snapshots.Snapshot, wait_s
 
 
 def _for_pods_held(event: events.GangChanged, pods: int) -> events.GangChanged:
-    """Return the change of a gang that has devices for so many pods here, and may have had fewer or more, or have waited."""
+    """Adapt a recorded `GangChanged` to a replay in which the gang has `pods` pods, treating higher ranks as new."""
     stays = event.stays or range(event.gang.size)
     ending = tuple(rank for rank in event.ending if rank < pods)
     return replace(event, stays=tuple(rank if rank < pods else -1 for rank in stays), ending=ending)
@@ -214,7 +208,7 @@ class _Stranded:
 
 @dataclass(slots=True, eq=False)
 class Trial:
-    """Both sides, which take each step together, so that a long log is never in memory."""
+    """Runs the current and the proposed policies in lockstep, so that a long log never has to be held in memory."""
 
     before: Side
     after: Side
@@ -223,7 +217,7 @@ class Trial:
 
     @classmethod
     def of(cls, machine: decision_machine.Machine, change: Change, pods: Counter[requests.PodRequest]) -> "Trial":
-        """Begin with copies of a machine; `pods` are those against which stranded GPUs are measured."""
+        """Start a comparison from two copies of a machine. `pods` is the request mix for measuring stranded GPUs."""
         frequent = Counter({request: count for request, count in pods.items() if request.gpus})
         target = targets.from_requests(frequent.most_common(KINDS_OF_PODS))
         return cls(Side(machine.copy()), Side(machine.copy(), change), _Stranded(target))
@@ -233,14 +227,14 @@ class Trial:
         self.after.take(step)
 
     def sample(self, now: float, order: int = 0) -> None:
-        """Measure the stranded GPUs at a time; the comparison has the mean of all samples."""
+        """Advance both simulations to `now` and sample their stranded GPUs. The comparison reports the mean."""
         self.before.advance(now, order)
         self.after.advance(now, order)
         before, after = self.before.machine.snapshot, self.after.machine.snapshot
         self._samples.append((self._stranded.of(before), self._stranded.of(after)))
 
     def comparison(self) -> Comparison:
-        """Return what differs so far."""
+        """Summarize the results so far: statistics for both sets of policies, and the gangs whose start differs."""
         before, after = self.before.starts, self.after.starts
         pairs = (
             Difference(gang.name, gang.gpus, before.get(number), after.get(number))
@@ -283,9 +277,10 @@ def pods_of(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
 
 
 def of_present(machine: decision_machine.Machine, change: Change) -> Comparison:
-    """Place the gangs that run now again in the order of their starts, then those that wait; `machine` is a copy.
+    """Compare policies on the current workload by placing the running gangs again in start order, then the waiting ones.
 
-    Running gangs end when they are expected to, so waits are forecasts from now. Stranded GPUs are those before the first end.
+    `machine` is modified, so pass a copy. Gangs finish when expected, so waits are forecasts from now. Stranded GPUs
+    are measured before the first gang finishes.
     """
     now, held = machine.now, sorted(machine.held, key=lambda holding: (-holding.ran_s(machine.now), holding.decision))
     waiting = [entry.gang for entry in machine.queue.in_order()]

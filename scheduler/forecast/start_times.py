@@ -1,7 +1,7 @@
-"""When the gangs that wait will start: the machine decides on in several futures, with run times as they may well be.
+"""Forecasts the start times of waiting gangs with a Monte Carlo simulation of the decision machine.
 
-Each future draws the run time of every gang anew, from the runs of its likes that have ended, and lets the gangs of the latest
-past come again. What a future says does not depend on when, or on which machine, it is looked at.
+Each simulation samples every gang's run time from similar finished gangs, and replays recent submissions as future
+arrivals. The sampling is deterministic, so a result does not depend on when or where it is computed.
 """
 
 import hashlib
@@ -15,37 +15,34 @@ from scheduler.gang import deadlines, decision_machine, run_times
 from scheduler.model import gangs
 
 FUTURES = 16
-"""Futures of a forecast."""
+"""The number of simulations in one forecast."""
 
 STEPS = 2000
-"""Events of a future that are looked at."""
+"""The maximum number of events in one simulation."""
 
 SHARES = (0.1, 0.5, 0.9)
-"""Shares of the starts that come before the interval, its median and its end."""
+"""The quantiles for a forecast's lower bound, median and upper bound."""
 
 LEAST = 1.2
-"""Each end of the interval is at least so many times nearer, or farther, than the median: no future is known better."""
+"""The minimum ratio between the median wait and each bound, because no forecast is more precise than that."""
 
 GRAIN_S = 60.0
-"""Waits that differ by less are alike."""
+"""The resolution of a forecast. Smaller differences between waits are insignificant."""
 
 SOON_S = 600.0
-"""A gang whose interval ends later than this is not said to start within a minute, whatever the median is."""
+"""If a forecast's upper bound is further away than this, its text does not promise a start within a minute."""
 
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """When a gang is expected to start, in the time of the machine: the median, and an interval for four starts of five.
-
-    `latest` is infinite where nothing tells.
-    """
+    """A start time forecast on the machine's clock: the median and an 80 % interval. `latest` is infinite if unknown."""
 
     earliest: float
     median: float
     latest: float
 
     def stretched(self, now: float, early: float, late: float) -> "Expected":
-        """Return an interval whose ends are so many times farther from the median, on a logarithmic scale of the wait.
+        """Scale the bounds' distances from the median by `early` and `late`, on a logarithmic scale of the wait.
 
         >>> Expected(40, 940, 1940).stretched(0, 1.0, 2.0)
         Expected(earliest=40.0, median=940, latest=3940.0)
@@ -61,7 +58,7 @@ class Expected:
         return Expected(end(self.earliest, early), self.median, end(self.latest, late))
 
     def in_words(self, now: float) -> str:
-        """Say when, as seen from now.
+        """Format the forecast for users, relative to `now`.
 
         >>> Expected(700, 2500, 7300).in_words(100)
         'starts in about 40 min (80 %: 10 min to 2 h)'
@@ -77,7 +74,7 @@ class Expected:
         if self.median - now < GRAIN_S and self.latest - now > SOON_S:
             limit = f"up to {late} (80 %)" if self.latest < math.inf else "much longer"
             return f"may start within a minute, or take {limit}: it depends on when the gangs that run end"
-        if self.median - now < GRAIN_S:  # no forecast is so exact, and it may rest on a few short runs
+        if self.median - now < GRAIN_S:  # Hedge, since the forecast may come from a few short runs.
             return f"starts within a minute if the gangs that run end as expected (80 %: {until})"
         return f"starts in about {run_times.span(max(0.0, self.median - now))} (80 %: {until})"
 
@@ -85,12 +82,9 @@ class Expected:
 def look_ahead(
     machine: decision_machine.Machine, past: past_gangs.PastGangs, number: int, steps: int = STEPS
 ) -> dict[str, float]:
-    """Return when the gangs that wait start in one future; those that do not start in it are infinitely late.
+    """Run one simulation with the seed `number`, and return each waiting gang's start time.
 
-    Parameters
-    ----------
-    number : int
-        Of the future; equal numbers draw the same.
+    The time is infinite for a gang that does not start within `steps` events.
     """
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float:
@@ -118,7 +112,7 @@ def look_ahead(
 
 
 def summary(looks: Sequence[Mapping[str, float]], now: float) -> dict[str, Expected]:
-    """Return what several futures say; gangs of which half of them or more say nothing are left out."""
+    """Combine several simulations into a median and an 80 % interval per gang, omitting gangs with an infinite median."""
     expected = {}
     for name in looks[0] if looks else ():
         times = sorted(look[name] for look in looks)
@@ -131,10 +125,10 @@ def summary(looks: Sequence[Mapping[str, float]], now: float) -> dict[str, Expec
 
 
 def _reached(times: Sequence[float], part: float) -> float:
-    """Return the time before which a part of all starts comes, by a few futures in order.
+    """Estimate the `part` quantile from a small sorted sample of simulated start times.
 
-    The truth is one more future: it comes before the k-th of n with the probability k / (n + 1). Quantiles that take the
-    futures for everything that can happen are too near to each other: those of 12 futures hold 62 % of the starts, not 80 %.
+    The real start is one more sample, so it precedes the k-th of n with probability k / (n + 1). Plain sample quantiles
+    are too narrow: with 12 samples, they cover 62 % of the starts instead of 80 %.
 
     >>> _reached([10, 20, 30, 40], 0.1), _reached([10, 20, 30, 40], 0.5), _reached([10, 20, 30, math.inf], 0.7)
     (10, 25.0, inf)
@@ -146,5 +140,5 @@ def _reached(times: Sequence[float], part: float) -> float:
 
 
 def share(text: str) -> float:
-    """Return a number above 0 and below 1 that is drawn by a text: the core has no source of chance."""
+    """Hash text to a deterministic pseudo-random number in (0, 1), because the core has no random source."""
     return (int.from_bytes(hashlib.blake2b(text.encode(), digest_size=6).digest()) + 0.5) / 2**48
