@@ -128,7 +128,8 @@ def refuse_missing(entry: prepared_claims.Claim, machine: nodes.NodeTopology) ->
     uuids = {gpu.uuid for gpu in machine.gpus}
     others = {nic.pci_bus_id or nic.name for nic in machine.nics} | {other.pci_bus_id for other in machine.accelerators}
     for held in entry.devices:
-        if held.gpu_uuid not in uuids if held.gpu_uuid else held.pci_bus_id not in others:
+        is_missing = held.gpu_uuid not in uuids if held.gpu_uuid else held.pci_bus_id not in others
+        if is_missing:
             raise DeviceError(
                 f"device {held.pool}/{held.name} ({held.gpu_uuid or held.pci_bus_id}) does not exist any more; delete the"
                 " pods of the claim"

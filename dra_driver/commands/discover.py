@@ -129,7 +129,12 @@ def _table(machine: nodes.NodeTopology, root: Path) -> rich.table.Table:
 
 def _short(place: Place) -> str:
     """Return the name of a device in the matrix."""
-    kind = "GPU" if isinstance(place, devices.Gpu) else "NIC" if isinstance(place, devices.Nic) else "ACC"
+    if isinstance(place, devices.Gpu):
+        kind = "GPU"
+    elif isinstance(place, devices.Nic):
+        kind = "NIC"
+    else:
+        kind = "ACC"
     return f"{kind}{place.index}"
 
 

@@ -105,7 +105,12 @@ def _arc(a: _Box, b: _Box, links: int, gpus: int) -> Iterator[str]:
 
 def _device(box: _Box) -> Iterator[str]:
     place = box.place
-    kind = "gpu" if isinstance(place, devices.Gpu) else "nic" if isinstance(place, devices.Nic) else "accelerator"
+    if isinstance(place, devices.Gpu):
+        kind = "gpu"
+    elif isinstance(place, devices.Nic):
+        kind = "nic"
+    else:
+        kind = "accelerator"
     what = _link(place) if isinstance(place, devices.Nic) else _model(place)
     name = place.name if isinstance(place, devices.Gpu | devices.Nic) else place.device_name
     yield (

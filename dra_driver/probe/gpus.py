@@ -272,14 +272,16 @@ def _model(answers: calls.Answers, product: str, old: devices.GpuModel | None) -
     if not profiles:
         profiles = old.mig if old else ()
     brand = BRANDS.get(answers.ask("nvmlDeviceGetBrand") or 0)
+    old_memory_mib = old.memory_mib if old else 0
+    old_capability = old.compute_capability if old else ""
     return devices.GpuModel(
         known.name,
         ARCHITECTURES.get(answers.ask("nvmlDeviceGetArchitecture") or 0, known.architecture),
-        int(memory.total) >> 20 if memory else old.memory_mib if old else 0,
+        int(memory.total) >> 20 if memory else old_memory_mib,
         max((profile.compute for profile in profiles), default=0),
         profiles,
         brand or (old.brand if old else UNKNOWN_BRAND),
-        f"{major}.{minor}.0" if major else old.compute_capability if old else "",
+        f"{major}.{minor}.0" if major else old_capability,
     )
 
 

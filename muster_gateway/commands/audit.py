@@ -57,7 +57,8 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
     could have replaced both. Keep the file from --save in a separate place.
     """
     opened = _open(places)
-    good = ("signed, and has only grown" if since else "signed") if quick else "verified"
+    signed = "signed, and has only grown" if since else "signed"
+    good = signed if quick else "verified"
     before = _read_checkpoints(since) if since else []
     faults = 0
     check = verifications.glance if quick else verifications.verify

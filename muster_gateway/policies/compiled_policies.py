@@ -113,7 +113,8 @@ def load(file: str, text: str) -> CompiledPolicy:
     except policy_documents.PolicyError as error:
         line = "".join(text.splitlines()[error.line - 1 : error.line])
         # Only errors of YAML itself name no field.
-        if error.field.endswith(".when") if error.field else re.search(r"\bwhen: ", line):
+        in_condition = error.field.endswith(".when") if error.field else re.search(r"\bwhen: ", line)
+        if in_condition:
             error.remedy = error.remedy or (QUOTE if re.search(r"\bwhen:", line) else "")
         raise
     rules = []

@@ -45,8 +45,10 @@ def at(claims: Any, path: str) -> Any:
     """
     if not isinstance(claims, Mapping):
         return None
+    if path in claims:
+        return claims[path]
     first, dot, rest = path.partition(".")
-    return claims[path] if path in claims else at(claims.get(first), rest) if dot else None
+    return at(claims.get(first), rest) if dot else None
 
 
 def expiry(claims: Mapping[str, Any], now: float) -> float:

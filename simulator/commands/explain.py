@@ -157,7 +157,12 @@ def _candidates(title: str, candidates: tuple[placements.Candidate, ...], note: 
     rows = []
     for turn, candidate in enumerate(candidates):
         terms = ", ".join(f"{name} {number:,}" for name, number in candidate.terms)
-        place = "chosen" if candidate.terms and not turn else f"runner-up {turn}" if candidate.terms else "-"
+        if not candidate.terms:
+            place = "-"
+        elif turn:
+            place = f"runner-up {turn}"
+        else:
+            place = "chosen"
         rows.append((candidate.domain, candidate.level, place, candidate.refusal or terms or "first in the order"))
     return sheet.sheet(title, "<domain|<level|<place|<why", rows, note)
 

@@ -109,7 +109,12 @@ def _happenings(made: timelines.Timeline) -> sheet.Sheet:
     for each in made.happenings:
         workload = each.held.workload
         flavors = sorted({flavor for own in each.held.flavors for flavor in own.values()})
-        said = ", ".join(flavors) if each.what == "admitted" else f"for {each.for_whom}" if each.for_whom else ""
+        if each.what == "admitted":
+            said = ", ".join(flavors)
+        elif each.for_whom:
+            said = f"for {each.for_whom}"
+        else:
+            said = ""
         rows.append((units.duration(each.time_s), each.what, workload.name, workload.queue, said, _place(made, each)))
     head = "time|<what|<workload|<ClusterQueue|<flavors"
     if made.places is None:

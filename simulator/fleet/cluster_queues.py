@@ -42,12 +42,11 @@ def quotas(source: document.Document, items: list[Item]) -> tuple[queue_config.Q
     shared: dict[str, int] = {}
     for _, cohort, nominal, _ in rows:
         shared[cohort] = shared.get(cohort, 0) + (nominal or 0)
-    return tuple(
-        queue_config.Quota(
-            name, nominal or 0, (shared[cohort] - (nominal or 0) if limit is None else limit) if cohort else 0
-        )
-        for name, cohort, nominal, limit in rows
-    )
+    result = []
+    for name, cohort, nominal, limit in rows:
+        borrowable = shared[cohort] - (nominal or 0) if limit is None else limit
+        result.append(queue_config.Quota(name, nominal or 0, borrowable if cohort else 0))
+    return tuple(result)
 
 
 def _cohort(item: Item) -> str:

@@ -147,7 +147,8 @@ def _fitted_until(
             fit, own = fits[index], [run for run in arrivals[index].job.runs if run.start_s < from_s + CELL_S]
             if not own and fit not in answers:
                 answers[fit] = fit.on(free)
-            if fit.on(_with_own(free, own, from_s, fleet)) if own else answers[fit]:
+            has_capacity = fit.on(_with_own(free, own, from_s, fleet)) if own else answers[fit]
+            if has_capacity:
                 fitted[index] = from_s + 2 * CELL_S
     return fitted
 

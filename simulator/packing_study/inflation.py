@@ -181,7 +181,8 @@ class Experiment:
         fleet = replace(self.fleet, tie=tie)
         weighed = replace(self.tables, seed=seed)
         scored = scorings.Scoring(self.policy, fleet, self.work.target(), weighed, seed)
-        chosen = _compiled if (kernel.AVAILABLE if compiled is None else compiled) else _interpreted
+        use_kernel = kernel.AVAILABLE if compiled is None else compiled
+        chosen = _compiled if use_kernel else _interpreted
         node, used, fragments = chosen(scored, self.work, sequence)
         return _finish(self, sequence, node, used, fragments, capacity)
 

@@ -48,7 +48,8 @@ class Measure:
     tenant: str = ""
 
     def __str__(self) -> str:
-        size = f"of {self.size}{'+' if self.more else ''} GPUs" if self.size else ""
+        plus = "+" if self.more else ""
+        size = f"of {self.size}{plus} GPUs" if self.size else ""
         return " ".join(filter(None, (self.kind, self.statistic, size, self.tenant and f"of {self.tenant}")))
 
     def rows(self, trace: jobs.Trace) -> np.ndarray:

@@ -37,17 +37,18 @@ def _moved(today: cases.Case, before: tables.Values, after: tables.Values) -> di
     return {tenant: waits[tenant] for tenant in sorted(moved, key=lambda each: waits[each][0] - waits[each][1])}
 
 
+def _wait_change(before_s: float, after_s: float) -> str:
+    if math.isfinite(before_s + after_s):
+        return f"mean wait {units.duration(after_s)} instead of {units.duration(before_s)}"
+    return "some of its jobs never start" if after_s > before_s else "all of its jobs start"
+
+
 def _tenants(today: cases.Case, case: cases.Case, before: tables.Values, after: tables.Values) -> Iterator[str]:
     """Name who loses and who gains by other rules."""
     if len(today.trace.tenants) < 2 or (case.queue, case.policy) == (today.queue, today.policy):
         return
     moved = _moved(today, before, after)
-    words = {
-        tenant: f"{tenant} (mean wait {units.duration(now)} instead of {units.duration(was)})"
-        if math.isfinite(was + now)
-        else f"{tenant} ({'some of its jobs never start' if now > was else 'all of its jobs start'})"
-        for tenant, (was, now) in moved.items()
-    }
+    words = {tenant: f"{tenant} ({_wait_change(was, now)})" for tenant, (was, now) in moved.items()}
     losers = [words[tenant] for tenant, (was, now) in moved.items() if now > was]
     winners = [words[tenant] for tenant, (was, now) in reversed(moved.items()) if now < was]
     if losers:

@@ -167,13 +167,9 @@ def _sized(low: int, high: int) -> Callable[[cases.Result], float]:
 
 
 def _size(low: int, high: int) -> str:
-    return (
-        f"{low} GPU{'s' * (low > 1)}"
-        if low == high
-        else f"{low} to {high} GPUs"
-        if high < 1 << 20
-        else f"{low} GPUs and more"
-    )
+    if low == high:
+        return f"{low} GPU{'s' * (low > 1)}"
+    return f"{low} to {high} GPUs" if high < 1 << 20 else f"{low} GPUs and more"
 
 
 def _hours_of(tenant: str, with_lost: bool = False) -> Callable[[cases.Result], float]:

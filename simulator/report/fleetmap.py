@@ -147,7 +147,11 @@ def _shade(states: NDArray[np.int8], free: NDArray[np.int32]) -> int:
     if bool((states == FAILED).all()):
         return 4
     used = 1 - float(free.sum()) / (snapshots.FULL * len(states))
-    return 0 if used == 0 else 1 if used <= 0.5 else 2 if used < 1 else 3
+    if used == 0:
+        return 0
+    if used <= 0.5:
+        return 1
+    return 2 if used < 1 else 3
 
 
 def _rack(box: Box, corner: tuple[int, int], classes: Sequence[str], held: Held) -> str:

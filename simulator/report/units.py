@@ -52,7 +52,9 @@ def counted(number: int, noun: str) -> str:
 
 def bandwidth(mb_s: float) -> str:
     """Write MB/s as GB/s."""
-    return "-" if mb_s <= 0 else f"{mb_s / 1000:.0f} GB/s" if mb_s >= 10_000 else f"{mb_s / 1000:.1f} GB/s"
+    if mb_s <= 0:
+        return "-"
+    return f"{mb_s / 1000:.0f} GB/s" if mb_s >= 10_000 else f"{mb_s / 1000:.1f} GB/s"
 
 
 def listing(names: Sequence[str], limit: int = 5) -> str:

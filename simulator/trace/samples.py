@@ -74,6 +74,12 @@ def demo(jobs: int = 1_500) -> workloads.Workload:
     return workloads.Workload(metadata=workloads.Metadata(name="demo"), spec=spec)
 
 
+def _preferred_level(gpus: int) -> str:
+    if gpus > 256:
+        return "block"
+    return "rack" if gpus > 8 else ""
+
+
 def benchmark(jobs: int = 1_000_000, fleet_gpus: int = 40_000, offered_load: float = 0.9) -> workloads.Workload:
     """Return gangs of 1 to 512 GPUs for a fleet of eight-GPU nodes, with departures and four tenants."""
     classes = [
@@ -83,7 +89,7 @@ def benchmark(jobs: int = 1_000_000, fleet_gpus: int = 40_000, offered_load: flo
             gpus=gpus,
             duration=workloads.Duration(median_s=2 * HOUR_S, sigma=1.0, max_s=72 * HOUR_S),
             priority=10 if gpus >= 64 else 0,
-            preferred="rack" if 8 < gpus <= 256 else "block" if gpus > 256 else "",
+            preferred=_preferred_level(gpus),
         )
         for gpus, weight in GANG_WEIGHTS.items()
     ]

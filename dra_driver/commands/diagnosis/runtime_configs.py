@@ -125,7 +125,13 @@ def _containerd(root: Path, reported: Reported) -> Settings:
     is_old = reported.version is not None and reported.version < (2, 0)
     plugin: Table = {}
     for document in documents.values():
-        names = OLD_PLUGINS if is_old else (PLUGIN,) if _version(document) >= 3 else (*OLD_PLUGINS, PLUGIN)
+        names: tuple[str, ...]
+        if is_old:
+            names = OLD_PLUGINS
+        elif _version(document) >= 3:
+            names = (PLUGIN,)
+        else:
+            names = (*OLD_PLUGINS, PLUGIN)
         for name in (name for name in names if name in _table(document, "plugins")):
             # containerd 1 replaces a plugin's whole section with that of an import.
             plugin = _merged({} if is_old else plugin, _table(document, "plugins", name))

@@ -185,7 +185,8 @@ class Evictions:
                 node.give(held.usage)
                 left = shares.share(shares.sides(need.queue, node)[1])
                 node.take(held.usage)
-                if own < before if self.strategies[0] == "LessThanInitialShare" else own <= left:
+                may_preempt = own < before if self.strategies[0] == "LessThanInitialShare" else own <= left
+                if may_preempt:
                     self._evict(held, leaving)
                     if self._fits_fairly(need):
                         return leaving, [], True

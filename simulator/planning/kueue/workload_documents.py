@@ -172,13 +172,14 @@ class Workloads:
         space, metadata = applied_objects.space(item), item["metadata"]
         queue = self._queues.get(f"{space}/{local}")
         is_lost = queue is None and bool(self._queues)
+        fallback_queue = "" if is_lost else local
         barred = f"LocalQueue {local} doesn't exist in namespace {space}" if is_lost else _barred(item, queue or {})
         spaces = {str(each["metadata"]["name"]): each for each in self.kinds.get("Namespace", ())}
         labels = (spaces[space]["metadata"].get("labels") or {}) if space in spaces else {}
         labels = {str(name): str(value) for name, value in labels.items()} | {NAMESPACE_NAME: space}
         return objects.Workload(
             name=applied_objects.key(item),
-            queue=str(queue["spec"]["clusterQueue"]) if queue else "" if is_lost else local,
+            queue=str(queue["spec"]["clusterQueue"]) if queue else fallback_queue,
             local=f"{space}/{local}",
             pod_sets=several,
             created_s=self._created(item),

@@ -76,7 +76,8 @@ def _span(name: str, gap: compare.Interval) -> tuple[str, str]:
     if gap.half_width == 0:
         return "none", "same on every seed"
     better = (gap.mean > 0) == (name in figures.HIGHER)
-    verdict = ("better" if better else "worse") if gap.decided else "undecided"
+    direction = "better" if better else "worse"
+    verdict = direction if gap.decided else "undecided"
     return f"{value(name, gap.low, True)} … {value(name, gap.high, True)}", verdict
 
 

@@ -83,7 +83,9 @@ def waits_by_type(outcome: outcomes.Outcome) -> sheet.Sheet:
 
 
 def _size_label(low: int, high: int) -> str:
-    return "none" if high == 0 else str(high) if low == high else f"{low}-{high}"
+    if high == 0:
+        return "none"
+    return str(high) if low == high else f"{low}-{high}"
 
 
 def _waits(

@@ -62,13 +62,14 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     known = np.isfinite(begin) & ~_waits(source)
     models = source.text(columns["gpu_model"], "").to_list() if "gpu_model" in columns else []
     asked = set(SPOT_2026) <= {tables.plain(column) for column in source.frame.columns}
+    requested_models = models if asked else []
     listed = job_lists.JobList(
         names=_names(source, columns),
         submit_s=np.where(known, begin, 0.0),
         duration_s=np.where(known, duration, np.nan),
         gpus=gpus,
         pod_gpus=pod_gpus,
-        needed_models=[(gpu_products.model_name(model),) if model else () for model in models] if asked else [],
+        needed_models=[(gpu_products.model_name(model),) if model else () for model in requested_models],
         tenants=source.text(columns["tenant"], "default").to_list() if "tenant" in columns else [],
         gpu_models=models,
         priority=_priority(source, columns),

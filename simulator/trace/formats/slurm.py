@@ -107,7 +107,12 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, ten
     fields = {_plain(field): field for field in source.frame.columns}
     resources = [fields[field] for field in RESOURCES if field in fields]
     if not resources or "submit" not in fields or not {"elapsed", "elapsedraw", "end"} & set(fields):
-        lacking = "AllocTRES" if not resources else "Submit" if "submit" not in fields else "Elapsed"
+        if not resources:
+            lacking = "AllocTRES"
+        elif "submit" not in fields:
+            lacking = "Submit"
+        else:
+            lacking = "Elapsed"
         problem = "the records do not have it"
         remedy = f"write them with {COMMAND}; squeue has only the jobs of this moment"
         raise jobs.TraceError(problem, file=source.file, line=1, field=lacking, remedy=remedy)
