@@ -1,7 +1,9 @@
-"""Users read the words of Kubernetes, Kueue and Slurm: private phrases stay out of messages, help texts and the manual."""
+"""Muster uses the words of Kubernetes, Kueue and Slurm in messages, help texts, the manual, docstrings and comments."""
 
 import ast
+import io
 import re
+import tokenize
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,47 +18,61 @@ PHRASES = {
     r"anew": "recreated, or again",
     r"(more|less|most|least) important": "higher-priority, or lower-priority",
     r"(make|makes|made|making) room": "preempt",
-    r"(has|have) to leave": "is preempted",
+    r"(has|have|had) to leave": "is preempted",
     r"stand-ins?": "mock",
     r"closed nodes?|takes? nothing new": "unschedulable",
-    r"kept for (it|gangs?)": "reserved",
+    r"(kept|drained) for (it|gangs?)|kept nodes?": "reserved",
     r"still ends|(has|have) still to": "is terminating, or has not yet",
     r"released pods?|pods? (was|were) released": "ungated",
     r"of its like": "matching pods",
     r"nothing tells": "unknown",
-    r"overtaken no more": "past its starvation deadline",
+    r"overtaken no more|due gangs?|gangs? (is|are) due": "past its starvation deadline",
 }
 """What to write instead of each phrase. Words with an ordinary meaning too, such as room and successor, can't be checked."""
 
 DIALECT = re.compile(rf"\b({'|'.join(PHRASES)})\b")
 
+CODE_LINE = re.compile(r"^ *(>>> |\.\.\. |\w+(, \w+)* : ).*", re.MULTILINE)
+"""A line of a docstring that is code: a doctest, or the name and type of a parameter."""
+
 
 def findings(text: str) -> Iterator[str]:
     """Yield each private phrase of a text with what to write instead; code spans and link targets are names."""
-    words = " ".join(re.sub(r"`[^`\n]+`|\]\([^)]*\)", "", text).lower().split())
+    words = " ".join(re.sub(r"``[^`\n]+``|`[^`\n]+`|\]\([^)]*\)", "", text).lower().split())
     for match in DIALECT.finditer(words):
         better = next(better for phrase, better in PHRASES.items() if re.fullmatch(phrase, match[0]))
         yield f'"{match[0]}": write {better}'
 
 
-def shown(node: ast.AST) -> Iterator[tuple[int, str]]:
-    """Yield the strings of several words with their lines. Of docstrings, users see only those of commands."""
+def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield the docstrings and the other strings of several words, with their lines."""
     match node:
-        case ast.Expr(value=ast.Constant()):
-            return
+        case ast.Expr(value=ast.Constant(value=str(docstring))):
+            yield node.lineno, CODE_LINE.sub("", docstring)
         case ast.Constant(value=str(words)) if " " in words:
             yield node.lineno, words
-        case ast.FunctionDef(decorator_list=decorators):
-            if any(re.match(r"[\w.]*\b(command|group)\b", ast.unparse(each)) for each in decorators):
-                yield node.lineno, ast.get_docstring(node) or ""
-    for child in ast.iter_child_nodes(node):
-        yield from shown(child)
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from strings(child)
+
+
+def comments(source: str) -> Iterator[tuple[int, str]]:
+    """Yield the comments with their first lines. Consecutive comment lines are joined, since a phrase may span them."""
+    line, text = 0, ""
+    for token in tokenize.generate_tokens(io.StringIO(source).readline):
+        if token.type == tokenize.COMMENT:
+            line, text = line or token.start[0], text + token.string.removeprefix("#")
+        elif line and token.type != tokenize.NL:
+            yield line, text
+            line, text = 0, ""
 
 
 def in_source(source: str) -> list[str]:
-    if not DIALECT.search(re.sub(r'"\s+f?"', "", source).lower()):
+    unwrapped = " ".join(re.sub(r'"\s+f?"', "", source).replace("#", " ").split())
+    if not DIALECT.search(unwrapped.lower()):
         return []  # parsing every module would take seconds
-    return [f"{line}: {finding}" for line, words in shown(ast.parse(source)) for finding in findings(words)]
+    texts = sorted((*strings(ast.parse(source)), *comments(source)))
+    return [f"{line}: {finding}" for line, words in texts for finding in findings(words)]
 
 
 @pytest.mark.parametrize(
@@ -65,7 +81,12 @@ def in_source(source: str) -> list[str]:
         ('why = f"pod {name} has to be made anew"', 1),
         ('why = ("a more "\n f"important gang {name}")', 1),
         ('@main.command()\ndef run():\n    """Place a lone pod."""', 1),
-        ('def run():\n    """Place a lone pod."""', 0),
+        ('def run():\n    """Place a lone\n    pod."""', 1),
+        ('LIMIT = 1\n"""``a`` is read anew by ``b``."""', 1),
+        ("run()  # makes room", 1),
+        ("# Place a lone\n# pod.\nrun()", 1),
+        ("wishes = []  # see `wish` and ``wishes``", 0),
+        ('"""Run.\n\nwishes : list\n>>> run(wish)\n"""', 0),
         ('row["wish"] = "see `lone pod`"', 0),
     ],
 )
@@ -73,11 +94,15 @@ def test_the_dialect_is_recognized(source: str, count: int) -> None:
     assert len(in_source(source)) == count
 
 
-def test_messages_and_help_texts_use_the_words_of_the_field() -> None:
-    paths = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
-    found = [f"{path.relative_to(ROOT)}:{each}" for path in paths for each in in_source(path.read_text("utf-8"))]
-    notes = (ROOT / "deploy/chart/templates/NOTES.txt").read_text("utf-8")
-    assert found + [f"NOTES.txt: {each}" for each in findings(notes)] == []
+@pytest.mark.parametrize("package", PACKAGES)
+def test_messages_docstrings_and_comments_use_the_words_of_the_field(package: str) -> None:
+    paths = sorted((ROOT / package).rglob("*.py"))
+    assert len(paths) > 1
+    assert [f"{path.relative_to(ROOT)}:{each}" for path in paths for each in in_source(path.read_text("utf-8"))] == []
+
+
+def test_the_chart_notes_use_the_words_of_the_field() -> None:
+    assert list(findings((ROOT / "deploy/chart/templates/NOTES.txt").read_text("utf-8"))) == []
 
 
 def test_the_manual_uses_the_words_of_the_field() -> None:
