@@ -238,16 +238,8 @@ def victim_sets(
     """
     if holders.held_back is not None and gang.name not in holders.held and holders.ledger.beyond_guarantee(gang):
         return
-    held, ledger, staying = holders.held, holders.ledger, pool_replicas.warm(holders.held)
-    spare = holders.unprotected(gang) if shrink else {}
-    lower = [
-        spare.get(holding.gang.name) or holders.running(holding.gang)
-        for holding in held
-        if (holding.may_leave or holding.gang.name in spare)
-        and holding.gang.name not in staying
-        and holding.gang.as_victim < gang.priority
-        and (not ledger.quotas or holding.gang.tenant == gang.tenant)
-    ]
+    candidates = _Candidates(gang, holders, spare=holders.unprotected(gang) if shrink else {})
+    lower = candidates.of_lower_priority()
     if overrun := holders.past_soft_limit(gang):
         yield effects.Eviction.PREEMPTED, overrun
     first = {each.gang.name for each in overrun}
@@ -255,40 +247,85 @@ def victim_sets(
         yield effects.Eviction.PREEMPTED, overrun + further
     by_own_limit = holders.held_back is not None and holders.scope.node == gang.tenant
     leaving = lower if by_own_limit else []
-    if leaving:
-        ledger = holders.ledger_without(leaving)
-    entitled = ledger.entitled(gang)
-    if not entitled and (by_own_limit or gang.name in held or not borrowers.may_claim(ledger, gang)):
-        return
-    newest = [holding.counted() for holding in sorted(held, key=lambda holding: -holding.decision)]
+    ledger = holders.ledger_without(leaving) if leaving else holders.ledger
+    if ledger.entitled(gang):
+        for some in candidates.reclaim_sets(ledger, leaving, lower, widely):
+            yield effects.Eviction.RECLAIMED, some
+    elif not by_own_limit and gang.name not in holders.held and borrowers.may_claim(ledger, gang):
+        for some in candidates.fair_share_sets(ledger, shrink):
+            yield effects.Eviction.FAIR_SHARE, some
 
-    def yields(other: gangs.Gang) -> bool:
-        able = held[other.name].may_leave or other.name in spare
-        return other.tenant != gang.tenant and able and other.as_victim <= gang.priority
 
-    def running(other: gangs.Gang) -> victim_search.Running:
+@dataclass(slots=True, eq=False)
+class _Candidates:
+    """Selects the preemption candidates for `gang`. `spare` has the unprotected pods of partly protected gangs."""
+
+    gang: gangs.Gang
+    holders: Holders
+    spare: Mapping[str, victim_search.Running]
+
+    def of_lower_priority(self) -> list[victim_search.Running]:
+        """Return the preemptible gangs of lower priority. With quotas, only the preemptor's tenant is considered."""
+        gang, holders, spare = self.gang, self.holders, self.spare
+        ledger, warm = holders.ledger, pool_replicas.warm(holders.held)
+        return [
+            spare.get(holding.gang.name) or holders.running(holding.gang)
+            for holding in holders.held
+            if (holding.may_leave or holding.gang.name in spare)
+            and holding.gang.name not in warm
+            and holding.gang.as_victim < gang.priority
+            and (not ledger.quotas or holding.gang.tenant == gang.tenant)
+        ]
+
+    def reclaim_sets(
+        self,
+        ledger: quotas.Ledger,
+        leaving: list[victim_search.Running],
+        lower: list[victim_search.Running],
+        widely: bool,
+    ) -> Iterator[list[victim_search.Running]]:
+        """Yield `leaving` plus the gangs that run on borrowed quota, adding one priority at a time.
+
+        With `widely`, a last set has `lower` and every eligible gang of the borrowing tenants.
+        """
+        gang, ordered = self.gang, self._in_reclaim_order()
+        others = [other for other in ledger.borrowed(ordered, by=gang) if self._is_eligible(other)]
+        for priority in sorted({other.as_victim for other in others}):
+            yield leaving + [self._as_candidate(other) for other in others if other.as_victim <= priority]
+        if widely and others:
+            whose = gang.tenant, ledger.claims(gang)
+            eligible = filter(self._is_eligible, ordered)
+            every = lower + [self._as_candidate(other) for other in eligible if ledger.is_borrowed(other, *whose)]
+            if len(every) > len(leaving) + len(others):
+                yield every
+
+    def fair_share_sets(self, ledger: quotas.Ledger, shrink: bool) -> Iterator[list[victim_search.Running]]:
+        """Yield growing sets of gangs whose tenants borrow more than their fair share."""
+        eligible = filter(self._is_eligible, self._in_reclaim_order())
+        offers = [(other, _least_loss(other, self.holders, shrink)) for other in eligible]
+        for some in borrowers.victim_sets(ledger, self.gang, offers, self.holders.now):
+            yield [self._as_candidate(other) for other in some]
+
+    def _in_reclaim_order(self) -> list[gangs.Gang]:
+        """Sort all running gangs by which counts as borrowing first: evictable, then lowest priority, then newest."""
+        held, broken, spare = self.holders.held, self.holders.broken, self.spare
+        ordered = [holding.counted() for holding in sorted(held, key=lambda holding: -holding.decision)]
+        ordered.sort(key=lambda other: other.priority)
+        # Attribute a tenant's own quota first to gangs that cannot be evicted, then to those protected by budgets.
+        ordered.sort(key=lambda each: (not self._is_eligible(each), each.name in spare, bool(broken.get(each.name))))
+        return ordered
+
+    def _is_eligible(self, other: gangs.Gang) -> bool:
+        """Return whether a running gang is preemptible, belongs to another tenant and has no higher priority."""
+        preemptible = self.holders.held[other.name].may_leave or other.name in self.spare
+        return other.tenant != self.gang.tenant and preemptible and other.as_victim <= self.gang.priority
+
+    def _as_candidate(self, other: gangs.Gang) -> victim_search.Running:
         # `preempt` only evicts lower priorities, but a borrower of equal priority must be eligible too.
-        priority = min(other.priority, gang.priority - 1)
-        if part := spare.get(other.name):
+        priority = min(other.priority, self.gang.priority - 1)
+        if part := self.spare.get(other.name):
             return replace(part, gang=replace(part.gang, priority=priority), cost=part.price)
-        return holders.running(other, replace(other, priority=priority))
-
-    newest.sort(key=lambda other: other.priority)
-    # Attribute a tenant's own quota first to gangs that cannot be evicted, then to those protected by budgets.
-    newest.sort(key=lambda other: (not yields(other), other.name in spare, bool(holders.broken.get(other.name))))
-    if not entitled:
-        able = [(other, _least_loss(other, holders, shrink)) for other in newest if yields(other)]
-        for some in borrowers.victim_sets(ledger, gang, able, holders.now):
-            yield effects.Eviction.FAIR_SHARE, [running(other) for other in some]
-        return
-    others = [other for other in ledger.borrowed(newest, by=gang) if yields(other)]
-    for priority in sorted({other.as_victim for other in others}):
-        yield effects.Eviction.RECLAIMED, leaving + [running(other) for other in others if other.as_victim <= priority]
-    if widely and others:
-        whose = gang.tenant, ledger.claims(gang)
-        every = lower + [running(other) for other in newest if yields(other) and ledger.is_borrowed(other, *whose)]
-        if len(every) > len(leaving) + len(others):
-            yield effects.Eviction.RECLAIMED, every
+        return self.holders.running(other, replace(other, priority=priority))
 
 
 def _least_loss(gang: gangs.Gang, holders: Holders, shrink: bool) -> gangs.Gang | None:
@@ -577,9 +614,8 @@ def _guaranteed_against(gang: gangs.Gang, holders: Holders) -> set[str]:
 def _is_movable(holding: holdings.Holding, gang: gangs.Gang) -> bool:
     """Return whether the running gang in `holding` may be moved to free capacity for `gang`."""
     own = holding.gang
-    bound = own.apart is not None or any(
-        not rule.soft for rule in own.balances
-    )  # These constraints depend on other gangs, which might move at the same time.
+    # These constraints depend on other gangs, which might move at the same time.
+    bound = own.apart is not None or any(not rule.soft for rule in own.balances)
     return holding.may_leave and own.movable and not (bound or own.label_rules) and own.as_victim <= gang.priority
 
 

@@ -178,6 +178,10 @@ class Machine(machine_state.MachineState):
     # Event handlers. Each returns whether capacity may have been freed, which triggers a scheduling pass.
 
     def _note(self, event: events.Event, now: float) -> bool:
+        """Apply an event to the state, and return whether a scheduling pass is needed.
+
+        This method handles the life cycle of gangs. Other events fall through to one method for each subject.
+        """
         match event:
             case events.GangSubmitted():
                 return self._submit(event, now)
@@ -206,6 +210,15 @@ class Machine(machine_state.MachineState):
                 return counted
             case events.GangChanged():
                 return self._change(event, now)
+            case events.FollowersAwaited(name):
+                self.await_followers(name, now)
+                return False
+            case _:
+                return self._note_capacity(event, now)
+
+    def _note_capacity(self, event: events.Event, now: float) -> bool:
+        """Apply an event about foreign pods, nodes or devices, and pass on any other event."""
+        match event:
             case events.Occupied():
                 return self._occupy(event)
             case events.Ending(holder):
@@ -225,6 +238,18 @@ class Machine(machine_state.MachineState):
                 return self._mark_down(node, "failed", now)
             case events.NodeRepaired(node):
                 return self._mark_up(node, "failed")
+            case events.DeviceFailed(node, gpu, evict):
+                return self._device_failed(node, gpu, evict, now)
+            case events.DeviceRepaired(node, gpu):
+                return self._device_repaired(node, gpu)
+            case events.TopologyChanged(compiled):
+                return self._topology_changed(compiled, now)
+            case _:
+                return self._note_preemptibility(event, now)
+
+    def _note_preemptibility(self, event: events.Event, now: float) -> bool:
+        """Apply an event that changes whether, or at what cost, a gang can be preempted, and pass on any other event."""
+        match event:
             case events.BudgetAllows(budget, pods):
                 self.common_budgets.allowed[budget] = pods
                 return False
@@ -248,15 +273,12 @@ class Machine(machine_state.MachineState):
                 if changes:
                     self.held.hang(name, hangs)
                 return changes and not hangs
-            case events.FollowersAwaited(name):
-                self.await_followers(name, now)
-                return False
-            case events.DeviceFailed(node, gpu, evict):
-                return self._device_failed(node, gpu, evict, now)
-            case events.DeviceRepaired(node, gpu):
-                return self._device_repaired(node, gpu)
-            case events.TopologyChanged(compiled):
-                return self._topology_changed(compiled, now)
+            case _:
+                return self._note_settings_or_time(event, now)
+
+    def _note_settings_or_time(self, event: events.Event, now: float) -> bool:
+        """Apply a change of configuration, restored history, or a timer event."""
+        match event:
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
                 self.count_tenants()

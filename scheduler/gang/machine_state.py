@@ -645,14 +645,16 @@ class MachineState:
         shape, version = entry.shape, self.snapshot.version
         if shape.refusal is None:
             return None
-        # The nodes may have been reserved for a gang that has since started.
-        kept = shape.refusal.reason is reasons.Reason.CLOSED
-        if shape.asked == version and not (asks and (kept or shape.kept_nodes != self.starving_nodes_against(entry))):
-            return shape.refusal
         if not asks:
+            if shape.asked == version:
+                return shape.refusal
             if shape.last_answer[0] != version:
                 shape.last_answer = version, self._refusal_now(entry, shape.refusal)
             return shape.last_answer[1]
+        # Excluded nodes may have been reserved for a gang that has since started.
+        reusable = shape.asked == version and shape.refusal.reason is not reasons.Reason.CLOSED
+        if reusable and shape.kept_nodes == self.starving_nodes_against(entry):
+            return shape.refusal
         # Reservations change without a new snapshot version.
         known = version, self.reservations.starving, self.starving_nodes_against(entry)
         if shape.last_question[0] != known:

@@ -148,9 +148,12 @@ def _of_role(role: gangs.Role, ranks: Sequence[int], kept: Kept) -> Iterator[_Gr
         yield from _of_segments(_Group(role, tuple(ranks)), role.segment, kept)
         return
     missing, mates = _parted(ranks, kept)
-    # Caps count running pods too, so the missing pods are placed one at a time.
-    for part in ((rank,) for rank in missing) if role.request.caps else [missing] if missing else []:
-        yield _Group(role, part, mates)
+    if role.request.caps:
+        # Caps count running pods too, so the missing pods are placed one at a time.
+        for rank in missing:
+            yield _Group(role, (rank,), mates)
+    elif missing:
+        yield _Group(role, missing, mates)
 
 
 def _of_segments(around: _Group, segment: gangs.Segment, kept: Kept) -> Iterator[_Group]:

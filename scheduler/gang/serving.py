@@ -181,26 +181,29 @@ class Service:
     def _serve_in_order(self, may_evict: bool) -> bool:
         """Try to start the waiting gangs one by one, preempting or moving others if `may_evict`; return whether it did so."""
         evicted, mode = False, self.state.config.mode
-        asked: set[tuple[int, int, str]] = set()
+        searched: set[tuple[int, int, str]] = set()  # A failed victim search is not repeated for identical gangs.
         in_turn = self.state.in_turn(self.state.queue.in_order())
         for entry in in_turn:
             same = id(entry.shape), entry.gang.priority, entry.gang.tenant
             evicts = may_evict and not entry.absent
-            if evicts and same not in asked and self._may_regain_quota(entry):
+            if evicts and same not in searched and self._may_regain_quota(entry):
                 if self._preempt_or_move(entry):
                     evicted = True
                     continue
-                asked.add(same)
+                searched.add(same)
             if entry.gone or self._held_back(entry) or self._try(entry):
                 continue
-            if evicts and not entry.gone and same not in asked and self._preempt_or_move(entry):
+            if evicts and not entry.gone and same not in searched and self._preempt_or_move(entry):
                 evicted = True
-            elif not entry.gone:
-                asked.update(() if entry.absent else (same,))
-                if mode in ("easy", "backfill"):
-                    self._serve_behind(entry.gang, in_turn)
-                if mode not in ("skip", "quick"):
-                    return evicted
+                continue
+            if entry.gone:  # A placement attempt rejected it permanently.
+                continue
+            if not entry.absent:
+                searched.add(same)
+            if mode in ("easy", "backfill"):
+                self._serve_behind(entry.gang, in_turn)
+            if mode not in ("skip", "quick"):
+                break
         return evicted
 
     def _serve_behind(self, head: gangs.Gang, in_turn: Iterator[queues.Waiting]) -> None:
@@ -371,7 +374,8 @@ class Service:
         found = self._prospects[1]
         if state.foreign.ending:  # The gang may claim terminating pods' capacity ahead of lower priorities.
             last = state.queue.last()
-            if min(found.lowest_elastic, last.gang.priority if last else math.inf) < gang.priority:
+            lowest_waiting = last.gang.priority if last else math.inf
+            if min(found.lowest_elastic, lowest_waiting) < gang.priority:
                 return False
         return not found.may_have_victims(gang)
 

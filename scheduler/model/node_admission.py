@@ -47,7 +47,10 @@ def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
         name, _, effect = text.rpartition(":")
         key, _, its_value = name.partition("=")
         covering = [toleration for toleration in tolerations if toleration.tolerates((key, its_value, effect))]
-        if any(toleration.timed for toleration in covering) if effect == "NoExecute" else not covering:
+        if effect == "NoExecute":
+            if any(toleration.timed for toleration in covering):
+                return True
+        elif not covering:
             return True
     return False
 

@@ -296,7 +296,9 @@ class PodRequest:
     @property
     def total_gpu_milli(self) -> int:
         """The total requested milli-GPUs, or 0 for MIG and CPU-only requests."""
-        return 0 if self.mig else self.gpus * self.gpu_milli if self.gpus else 0
+        if self.mig or not self.gpus:
+            return 0
+        return self.gpus * self.gpu_milli
 
     def with_nodes(self, change: Callable[[node_admission.Admission], node_admission.Admission]) -> "PodRequest":
         """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""

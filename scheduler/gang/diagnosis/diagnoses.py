@@ -93,15 +93,13 @@ def diagnose(machine: decision_machine.Machine, refusal: Rejection) -> Rejection
     entry = machine.queue.waiting.get(refusal.gang)
     steps = OF_TOPOLOGY if refusal.reason in BY_LEADERS else OF_CAPACITY
     if _lacks_disks(refusal):
-        steps, refusal = (
-            (),
-            replace(refusal, reason=Reason.RESOURCE, level=entry.gang.constraint.required if entry else ""),
-        )
+        level = entry.gang.constraint.required if entry else ""
+        refusal = replace(refusal, reason=Reason.RESOURCE, level=level)
+        steps = ()
     if entry is None:
         return refusal
-    return _run(
-        probes.Probe(machine, entry.gang, entry), refusal, ((ANY, _of_holders), *steps, (ANY, written_rules.of_skew))
-    )
+    probe = probes.Probe(machine, entry.gang, entry)
+    return _run(probe, refusal, ((ANY, _of_holders), *steps, (ANY, written_rules.of_skew)))
 
 
 def why(machine: decision_machine.Machine, name: str) -> Rejection | None:

@@ -212,8 +212,10 @@ class Reservations:
             for name, each in self.of(Purpose.MISSING_PODS).items()
         ):
             return True
-        if before.starving and before.starving.nodes - (self.starving.nodes if self.starving else frozenset()):
-            return True
+        if before.starving:
+            still_reserved = self.starving.nodes if self.starving else frozenset[str]()
+            if before.starving.nodes - still_reserved:
+                return True
         return not before.of(Purpose.QUOTA).keys() <= self.of(Purpose.QUOTA).keys()
 
     # The reservations that exclude a gang.
@@ -253,8 +255,10 @@ class Reservations:
         gang = entry.gang
         for each in self._quota_rivals(gang, ledger):
             applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
-            applies = applies and not ledger.goes_before(gang, each.owner, now)
-            if applies and (gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)):
+            if not applies or ledger.goes_before(gang, each.owner, now):
+                continue
+            competes = gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)
+            if competes:
                 return each
         return None
 

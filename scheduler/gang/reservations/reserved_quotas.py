@@ -66,7 +66,7 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
                 return
         elif ledger.beyond_guarantee(gang, shape.least_milli):
             continue  # Quota that other gangs free would not help it.
-        elif not (ledger.allows(gang) if ledger.tree.by_model else ledger.allows_more(gang.tenant, shape.least_milli)):
+        elif not _is_within_quota(state, entry):
             if ledger.reaches(gang):  # Otherwise other tenants need that quota within their nominal quotas.
                 yield entry
                 return
@@ -76,6 +76,13 @@ def _first(state: machine_state.MachineState, entries: Iterable[queues.Waiting])
             lacks_capacity = not shape.closed(state.snapshot.free_gpus) or _own_nodes(state, entry) is not None
             if lacks_capacity:
                 yield entry
+
+
+def _is_within_quota(state: machine_state.MachineState, entry: queues.Waiting) -> bool:
+    """Return whether quota allows a waiting gang's minimum size, using its cached cost unless quotas are by model."""
+    if state.ledger.tree.by_model:
+        return state.ledger.allows(entry.gang)
+    return state.ledger.allows_more(entry.gang.tenant, entry.shape.least_milli)
 
 
 def _own_nodes(state: machine_state.MachineState, entry: queues.Waiting) -> Reservation | None:

@@ -28,7 +28,20 @@ TRAYS_PER_RACK = 18
 TWO_SOCKETS = ((10, 21), (21, 10))
 """SLIT matrix of a machine with one NUMA node per socket."""
 
-FOUR_PER_SOCKET = tuple(tuple(10 if a == b else 12 if a // 4 == b // 4 else 32 for b in range(8)) for a in range(8))
+
+def _two_sockets(numa_per_socket: int) -> tuple[tuple[int, ...], ...]:
+    """Return the SLIT distance matrix of two sockets with several NUMA nodes each."""
+
+    def distance(a: int, b: int) -> int:
+        if a == b:
+            return 10
+        return 12 if a // numa_per_socket == b // numa_per_socket else 32
+
+    numa_nodes = range(2 * numa_per_socket)
+    return tuple(tuple(distance(a, b) for b in numa_nodes) for a in numa_nodes)
+
+
+FOUR_PER_SOCKET = _two_sockets(numa_per_socket=4)
 """SLIT matrix of two EPYC sockets with four NUMA nodes each."""
 
 GIB = 1024
@@ -237,7 +250,7 @@ _DESIGNS = {
         _mesh(4, 6),
         cpus=128,
         memory_gib=1024,
-        distances=tuple(tuple(10 if a == b else 12 if a // 2 == b // 2 else 32 for b in range(4)) for a in range(4)),
+        distances=_two_sockets(numa_per_socket=2),
         sockets=(0, 0, 1, 1),
     ),
     "a100-pcie-pairs": _PAIRS,

@@ -41,7 +41,9 @@ class PublishedDevice:
     def number(self, name: str, default: int = -1) -> int:
         """Return an integer attribute, or the first element if it is a list."""
         value = self._value(name, ("int", "ints"))
-        return default if value is None else int(value[0] if isinstance(value, list) else value)
+        if value is None:
+            return default
+        return int(value[0] if isinstance(value, list) else value)
 
     def flag(self, name: str, default: bool = False) -> bool:
         """Return a boolean attribute."""
