@@ -173,7 +173,7 @@ class Replica:
     spread : bool
         Whether Muster spreads the replicas of this stage. False if the pods have their own spread rules.
     warm : int
-        How many of the stage's longest-running replicas are never preempted or moved.
+        How many of the stage's longest-running replicas are neither moved nor preempted by priority.
     unit : str
         Replicas pass work only to others with the same unit. "" is the default unit.
     """

@@ -86,7 +86,7 @@ class PastReplicas:
 
 
 def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
-    """Return the names of the replicas that are exempt from preemption: the oldest `Replica.warm` of each stage."""
+    """Return the names of the replicas exempt from priority preemption: the oldest `Replica.warm` of each stage."""
     stages: dict[tuple[str, str], list[holdings.Holding]] = {}
     for holding in held:
         replica = holding.gang.replica
