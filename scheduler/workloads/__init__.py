@@ -1,1 +1,1 @@
-"""Recognise gangs: pods and the objects that made them become workloads. Pure; `recognition.recognize` is the way in."""
+"""Derives gangs from pods and their owner objects, without I/O. The entry point is `recognition.recognize`."""

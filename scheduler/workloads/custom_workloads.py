@@ -1,4 +1,4 @@
-"""What the operators have in common whose custom resource has pod templates with counts, and creates the pods itself."""
+"""A base class for operators whose custom resource has pod templates with replica counts and directly owns its pods."""
 
 from abc import abstractmethod
 from collections.abc import Container, Iterable, Iterator, Sequence
@@ -12,12 +12,12 @@ from scheduler.workloads import identities, interfaces, observed_gangs, outlines
 def watch(
     group: str, kind: str, *versions: str, purpose: str = "Each is a gang."
 ) -> watched_kinds.WatchedKind[JsonObject]:
-    """Return the watch of such a resource. Without the permission for it, Muster places the pods one by one."""
+    """Build an optional watch for a workload CRD. Without the RBAC permission, Muster places its pods individually."""
     return watched_kinds.WatchedKind(group, f"{kind.lower()}s", versions, purpose, kind, spare=True)
 
 
 class CustomWorkload(interfaces.WorkloadOperator):
-    """Its gang is the pods that name no gang or group of their own."""
+    """An operator for a custom resource whose pods form one gang, except pods that name another gang or group."""
 
     provisional = True
 
@@ -27,7 +27,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
 
     @abstractmethod
     def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterable[outlines.RoleOutline]:
-        """Return the roles of an owner in rank order; `item` has its templates as admitted."""
+        """Return the owner's roles in rank order. The templates in `item` already have admission defaults applied."""
 
     def is_readable(self, objects: outlines.Objects) -> bool:
         return objects.is_watched(self.watches[0])
@@ -40,7 +40,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
         whole = outlines.GangOutline(identity, owner, identity.where, (), item)
         if self.ending(identity, item, objects):
             return (whole,)
-        # The pods of an earlier owner of this name may still terminate.
+        # Pods of a previous owner with the same name may still be terminating.
         own = [pod for pod in members if pod.owner.kind != self.kind or pod.owner.uid in (owner.uid, "")]
         every = self.parts(objects.after_admission(identity.namespace, item), identity.where, own)
         parts = tuple(part for part in every if part.seated or self._joins(identity, part.template, objects))
@@ -48,15 +48,15 @@ class CustomWorkload(interfaces.WorkloadOperator):
         return (replace(whole, parts=parts, spare_parts=optional, suspended=self.is_suspended(identity, objects)),)
 
     def _joins(self, identity: observed_gangs.Identity, template: JsonObject, objects: outlines.Objects) -> bool:
-        """Return whether the pods of a template will be of this gang: Kueue or the user may have named another in it."""
+        """Return whether a template's pods will join this gang. Kueue or the user may have assigned them to another."""
         metadata = {**(template.get("metadata") or {}), "name": identity.owner, "namespace": identity.namespace}
         spec = {"schedulingGroup": (template.get("spec") or {}).get("schedulingGroup") or {}}
         pod = pods.read({"metadata": metadata, "spec": spec})
         gang = self.gang_as_child(pod, identity.owner, objects)
-        return gang is None or gang.kind in (self.kind, identities.STANDALONE)  # what-if asks also without the CRD
+        return gang is None or gang.kind in (self.kind, identities.STANDALONE)  # what-if also runs without the CRD
 
     def gang_as_child(self, pod: pods.Pod, owner: str, objects: outlines.Objects) -> observed_gangs.Identity | None:
-        """Return the gang that a pod would be of if an owner of this kind had created it."""
+        """Return the gang that a pod would belong to if its controller were the object of this kind named `owner`."""
         controller = pods.Owner(self.watches[0].api_version, self.kind, owner)
         return identities.gang_of(replace(pod, owner=controller), objects)
 
@@ -70,7 +70,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
         return any(part.slots and not part.optional and outlines.has_devices(part.template) for part in parts)
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Not after it has scaled all roles with devices to zero."""
+        """Return whether the owner would recreate the gang's pods. It would not if all device roles are scaled to zero."""
         if not super().wants(stage, objects):
             return False
         try:
@@ -86,5 +86,5 @@ class CustomWorkload(interfaces.WorkloadOperator):
         try:
             item = objects.after_admission(identity.namespace, self.described(identity, objects))
         except ValueError:
-            return True  # the webhook refuses their pods for their devices
+            return True  # the webhook would reject the pods because of their device requests
         return any(map(outlines.has_devices, self.templates(item)))

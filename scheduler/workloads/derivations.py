@@ -1,10 +1,10 @@
-"""Runs `recognition.recognize` again only when one of its inputs has changed.
+"""Caches the result of `recognition.recognize` until one of its inputs changes.
 
-Recognition is a pure function of a gang's pods and of the answers that its lookups give. A derivation records both. It is reused
-if the pods are the same and every lookup, called again, gives the same answer. Nothing has to invalidate it, so a missing
-wake-up can't leave a gang stale, and new code in an operator or a node rule is covered without knowing of this module.
+Recognition is a pure function of a gang's pods and the results of its lookups. A derivation records both, and is reused
+if the pods are unchanged and every lookup still returns the same result. No invalidation is needed, so a missed wake-up
+cannot leave a gang stale, and new operators and node rules are covered automatically.
 
-Ungating and binding a pod are real changes: ranks, minimums and stages depend on which pods have started.
+Ungating or binding a pod counts as a change, because ranks, minimums and stages depend on which pods have started.
 """
 
 import dataclasses
@@ -18,9 +18,9 @@ from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, outlines, recognition
 
 Lookup = Any
-"""An argument of `recognition.recognize` after the pods: `outlines.Objects`, or a function.
+"""A data source passed to `recognition.recognize`: either `outlines.Objects` or a function.
 
-Each call of it returns a value that nobody changes, or raises ValueError.
+Each call must return a value that is never mutated, or raise ValueError.
 """
 
 _without_status = operator.attrgetter(
@@ -29,7 +29,7 @@ _without_status = operator.attrgetter(
 
 
 class _Read(NamedTuple):
-    """One call of a lookup, given by its position and the name of the method."""
+    """One recorded lookup call and its result. `lookup` is the lookup's position among the arguments."""
 
     lookup: int
     method: str
@@ -38,7 +38,7 @@ class _Read(NamedTuple):
 
 
 class _RecordedObjects(outlines.Objects):
-    """Has a recording function in the place of every method, also of those that are added later."""
+    """A proxy for `outlines.Objects` that records calls to every public method, including methods added in the future."""
 
     def __init__(self, recording: Callable[[str], Callable[..., Any]]) -> None:
         self._recording = functools.cache(recording)
@@ -49,7 +49,7 @@ class _RecordedObjects(outlines.Objects):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Derivation:
-    """The stages of a gang, with everything that they were derived from."""
+    """A cached recognition result: a gang's stages, with the pods and lookup results that they were derived from."""
 
     identity: observed_gangs.Identity
     members: Sequence[pods.Pod]
@@ -60,7 +60,7 @@ class Derivation:
 def recognize(
     cache: dict[str, Derivation], identity: observed_gangs.Identity, members: Sequence[pods.Pod], *lookups: Lookup
 ) -> tuple[observed_gangs.ObservedGang, ...]:
-    """Return what `recognition.recognize` returns. The cache has one entry for each gang, which its owner removes."""
+    """Call `recognition.recognize`, or reuse the cached result if its inputs are unchanged. The caller evicts entries."""
     before = cache.get(identity.key)
     derived = (before and reuse(before, identity, members, lookups)) or derive(identity, members, lookups)
     cache[identity.key] = derived
@@ -75,7 +75,7 @@ def derive(identity: observed_gangs.Identity, members: Sequence[pods.Pod], looku
         lookup = getattr(lookups[position], method)
 
         def call(*args: Any) -> Any:
-            key = position, method, *[arg if isinstance(arg, str) else id(arg) for arg in args]  # a pod has no hash
+            key = position, method, *[arg if isinstance(arg, str) else id(arg) for arg in args]  # pods are unhashable
             try:
                 answer = lookup(*args)
             except ValueError as error:
@@ -96,10 +96,10 @@ def derive(identity: observed_gangs.Identity, members: Sequence[pods.Pod], looku
 def reuse(
     before: Derivation, identity: observed_gangs.Identity, members: Sequence[pods.Pod], lookups: Sequence[Lookup]
 ) -> Derivation | None:
-    """Return a derivation with the present status of its pods; None if it is outdated.
+    """Revalidate a cached derivation. Return it with the pods' current status, or None if any input has changed.
 
-    The lookups are called in their first order, and only up to the first other answer. So they are asked nothing that
-    recognition would not ask, and they renew their wake-ups as they would for it.
+    The lookups are replayed in their original order, stopping at the first different result. They therefore get only
+    calls that recognition would make, and renew their subscriptions in the same way.
     """
     if before.identity != identity or len(before.members) != len(members):
         return None
@@ -119,7 +119,7 @@ def reuse(
 
 
 def _essence(pod: pods.Pod) -> object:
-    """Return what recognition may read of a pod: its status counts only once it ends."""
+    """Return the pod fields that recognition depends on. Status only matters once the pod is finished or terminating."""
     return pod if pod.finished or pod.deleting else _without_status(pod)
 
 
@@ -131,5 +131,5 @@ def _answer(lookup: Lookup, args: tuple[Any, ...]) -> object:
 
 
 def _comparable(error: ValueError) -> object:
-    """Return an error as a value, without the frames of its traceback."""
+    """Convert an exception to a comparable value that does not keep its traceback alive."""
     return type(error), error.args, vars(error)

@@ -1,4 +1,4 @@
-"""Which pods of a group that runs may leave without the others, and which have still a place in it."""
+"""Determines whether a running pod group may be disrupted partially, and how many pod slots it has."""
 
 from collections.abc import Iterable, Sequence
 
@@ -7,19 +7,23 @@ from scheduler.objects import pods
 
 
 def only_whole(spec: JsonObject) -> bool:
-    """Return whether a PodGroup, a group of these, or the ``scheduling`` of a Job has the disruption mode ``all``."""
+    """Return whether a PodGroup, a CompositePodGroup or a Job's ``scheduling`` field has the disruption mode ``all``."""
     return (spec.get("disruptionMode") or {}).get("all") is not None
 
 
 def running(members: Iterable[pods.Pod]) -> int:
-    """Return how many pods have their places and stay. A gang whose minimum is that number gives up none of them."""
+    """Count the pods that are bound or ungated, and neither finished nor terminating.
+
+    A gang with this number as its minimum cannot be shrunk by preemption.
+    """
     return sum(bool(pod.node or pod.released) and not (pod.gone or pod.deleting) for pod in members)
 
 
 def places(members: Sequence[pods.Pod], least: int) -> int:
-    """Return for how many of its pods a PodGroup has a place.
+    """Return the number of pod slots in a PodGroup, counting a terminating pod and its replacement as one.
 
-    A pod that is being deleted leaves its place to one that was made after its start, which so does not wait until it is gone.
+    A pod created after the terminating pod started takes over its slot without waiting. Slots are not merged below the
+    minimum `least`.
     """
     living = [pod for pod in members if not pod.gone]
     leaving = [pod.started or pod.created for pod in living if pod.deleting]

@@ -1,4 +1,4 @@
-"""Followers of another template than their leader's: what they will ask for is read from that template."""
+"""Predicts the requests of followers (pods created after their leader is placed) that have their own pod template."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -8,11 +8,11 @@ from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, roles
 
 Foresee = Callable[[pods.Pod], requests.PodRequest]
-"""Says what a pod will ask for that is made from a template, and has no claims yet."""
+"""Computes the request of a future pod from its template, before its claims exist."""
 
 
 def foreseen(role: roles.Role, identity: observed_gangs.Identity, foresee: Foresee | None) -> roles.Role:
-    """Return a role whose followers say what they ask for; without them where no room can be kept for that."""
+    """Fill in the request of a leader role's future follower pods, or drop the followers if it cannot be reserved for."""
     if role.part.followers is None or role.part.followed_by is None:
         return role
     followers = _followers(role, identity, foresee) if foresee is not None else None
@@ -24,7 +24,7 @@ def _followers(role: roles.Role, identity: observed_gangs.Identity, foresee: For
     try:
         later = roles.expected(role.part.followed_by, identity, foresee)
     except ValueError:
-        return None  # they say what is wrong with them when they come
+        return None  # the error is reported when the followers are created
     asks = later.request
     if asks is None or not roles.has_devices(asks) or asks.alternatives or roles.shares_devices(later.seats[0]):
         return None

@@ -1,17 +1,17 @@
-"""Names of gangs, which have to be label values and object names at once."""
+"""Builds gang names that are valid both as label values and as object names."""
 
 import hashlib
 import re
 
 LENGTH = 63
-"""Of a label value."""
+"""The maximum length of a label value."""
 
 VALID = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
 _OTHER = re.compile(r"[^a-z0-9]+", re.ASCII)
 
 
 def fitting(name: str, length: int = LENGTH) -> str:
-    """Return a valid name. One that has to be cut or changed gets eight digits of its SHA-256, so that it stays unique."""
+    """Return `name` if it is valid. Otherwise sanitize and truncate it, and append eight SHA-256 digits for uniqueness."""
     if len(name) <= length and VALID.fullmatch(name):
         return name
     digest = hashlib.sha256(name.encode()).hexdigest()[:8]

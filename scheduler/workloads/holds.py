@@ -18,11 +18,11 @@ Answer = TypeVar("Answer")
 
 
 class ClusterView(Protocol):
-    """What a hold may read."""
+    """The read-only view of the cluster and the scheduler that is passed to holds (PreEnqueue-style checks)."""
 
     @property
     def machine(self) -> decision_machine.Machine:
-        """Return the decision machine, for questions only."""
+        """Return the decision machine, for read-only queries."""
 
     @property
     def objects(self) -> outlines.Objects:
@@ -44,21 +44,21 @@ class ClusterView(Protocol):
         """Return whether a pod is part of a plan."""
 
     def submitted(self) -> Iterator[observed_gangs.ObservedGang]:
-        """Yield the gangs that the machine has queued or placed."""
+        """Yield the gangs that the decision machine has queued or placed."""
 
     def awaits_labels(self, nodes: node_admission.Admission) -> bool:
-        """Return whether the node labels that a selector reads are mirrored only from the next turn on."""
+        """Return whether the node labels that these constraints use will only be available in the next loop iteration."""
 
     def once(self, question: Hashable, now: float, find: Callable[[], Answer]) -> Answer:
-        """Return what `find` does, from a cache that lasts while the time is the same."""
+        """Return `find()`, memoized under the key `question` for as long as `now` stays the same."""
 
     def seconds_until(self, stamp: str, after_s: float = 0.0) -> float:
-        """Return how long it is until `after_s` past a timestamp of the API; negative if that time has passed."""
+        """Return the seconds from now until `after_s` after the API timestamp `stamp`. Negative if that time has passed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """A gang as a hold wants it to be planned, and when to ask again, by the loop's clock."""
+    """The result of a hold: the possibly modified gang, and the event loop time at which to evaluate it again."""
 
     workload: observed_gangs.ObservedGang
     recheck_at: float = math.inf
@@ -67,23 +67,23 @@ class Verdict:
 def wait(
     workload: observed_gangs.ObservedGang, waiting_for: str | Cause, recheck_at: float = math.inf, release: bool = False
 ) -> Verdict:
-    """Hold a gang. With `release`, it also leaves the queue and gives up the devices that are reserved for it."""
+    """Return a verdict that makes a gang wait. With `release`, the gang is also dequeued and its reserved devices are freed."""
     text, cause = ("", waiting_for) if isinstance(waiting_for, Cause) else (waiting_for, None)
     held = replace(workload, waiting_for=text, held=cause, unbindable=workload.unbindable or release)
     return Verdict(held, recheck_at)
 
 
 Hold = Callable[[ClusterView, observed_gangs.ObservedGang, float], Verdict | None]
-"""Evaluates a gang at a time; None lets it pass. Only asked about a complete gang that has no plan and no placed pod."""
+"""A check that can keep a gang out of the queue. It runs only for complete, unplaced gangs, and returns None to pass."""
 
 
 @dataclass(frozen=True, slots=True)
 class Gated:
-    """A pod keeps its scheduling gate until `recheck_at` at least; `message` is reported once, unless it is empty."""
+    """A decision to keep a pod gated until at least `recheck_at`. A non-empty `message` is reported once."""
 
     recheck_at: float
     message: str = ""
 
 
 PodHold = Callable[[ClusterView, observed_gangs.Identity, pods.Pod, float], Gated | None]
-"""Evaluates a gated pod without claims, whose gang has no devices, before it is ungated; None lets it pass."""
+"""A check before ungating a claimless pod whose gang has no devices. It returns None to let the pod be ungated."""

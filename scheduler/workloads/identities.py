@@ -1,4 +1,4 @@
-"""Which gang a pod belongs to, and which gang a Kueue Workload stands for. The operators are asked in their order."""
+"""Maps pods and Kueue Workloads to gang identities, by trying each operator in registry order."""
 
 import re
 from dataclasses import replace
@@ -9,28 +9,28 @@ from scheduler.objects import pods
 from scheduler.workloads import gang_names, interfaces, observed_gangs, operators, outlines, well_known
 
 STANDALONE = "Pod"
-"""The kind of a pod that is in no gang, as the pods of Deployments and StatefulSets are."""
+"""The gang kind of a pod that is scheduled on its own, like the pods of Deployments and StatefulSets."""
 
 ANNOTATED = "Annotated"
-"""The kind of a gang that its pods name in Muster's own annotation."""
+"""The kind of a gang that is defined by Muster's gang name annotation on its pods."""
 
 PREBUILT = "Workload"
-"""The kind of a gang without pods that has the devices of a prebuilt Workload until the job is known."""
+"""The kind of the placeholder gang that holds a prebuilt Workload's devices until its job exists."""
 
 _COPIED = re.compile(r"(?P<kind>[a-z]+)-(?P<name>.+?)(-[0-9a-f]{5})?", re.ASCII)
 
 
 def of(pod: pods.Pod) -> observed_gangs.Identity | None:
-    """Return the identity of a pod's gang, from the pod alone.
+    """Return the identity of a pod's gang, using only the pod itself.
 
-    None while the pod is being created and that is not known: the API server has still to name a standalone pod, or an
-    operator's webhook to label it.
+    Return None during pod creation if the API server has not named a standalone pod yet, or an operator's webhook has
+    not labelled it.
     """
     return _identified(pod)[1]
 
 
 def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
-    """Return the same with regard to the groups above the pod, as far as these are known."""
+    """Return the identity of a pod's gang, taking cached owners and pod groups into account. None if it is undetermined."""
     operator, identity = _identified(pod)
     if operator.is_part(pod, objects) or not operator.is_readable(objects):
         operator, identity = _identified(replace(pod, owner=pods.Owner()))
@@ -63,7 +63,7 @@ def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
 
 
 def owner_of_workload(metadata: JsonObject) -> pods.Owner:
-    """Return the object that a Workload stands for. The owner of MultiKueue's copy has no UID until it has come too."""
+    """Return the job that a Kueue Workload represents. For a MultiKueue copy, the UID is empty until the job is created."""
     known = operators.registry()
     for operator in known.gangs.values():
         if owner := operator.workload_owner(metadata):
@@ -83,24 +83,24 @@ def is_copy(metadata: JsonObject) -> bool:
 
 
 def late_pod_set(kind: str) -> str | None:
-    """Return the `UnwatchedJob.late_pod_set` of a kind of owner, None if it has none."""
+    """Return the pod set, such as a launcher, that this kind of job may create only after its other pods, or None."""
     job = operators.registry().unwatched_jobs.get(kind)
     return (job.late_pod_set or None) if job else None
 
 
 def late_set(shared_name: str) -> str:
-    """Return the late pod set of a gang to which `of_workload` has given its name; "" for none."""
+    """Return the late-created pod set, such as a launcher, of the job kind encoded in a generated gang name, or ""."""
     jobs = operators.registry().unwatched_jobs.items()
     return next((job.late_pod_set for kind, job in jobs if shared_name.startswith(f"{kind.lower()}-")), "")
 
 
 def written_name(pod: pods.Pod) -> str:
-    """Return the name that a pod or template gives its gang; "" for none."""
+    """Return the gang name from Muster's annotation or label on a pod or template, or ""."""
     return pod.annotations.get(names.GANG_NAME) or pod.labels.get(names.GANG_NAME) or ""
 
 
 def kueue_group_of(pod: pods.Pod) -> str:
-    """Return the name of the pod group in which Kueue counts a pod, whatever its gang is; "" for none."""
+    """Return the name of a pod's Kueue pod group, which may differ from its gang, or ""."""
     return pod.annotations.get(well_known.KUEUE_GROUP) or pod.labels.get(well_known.KUEUE_GROUP) or ""
 
 
@@ -110,7 +110,10 @@ def standalone(namespace: str, name: str) -> observed_gangs.Identity:
 
 
 def staged(identity: observed_gangs.Identity, stage: str) -> observed_gangs.Identity:
-    """Return the identity of a later stage of a gang. The names of owners with stages have no dot, so it is unique."""
+    """Return the identity of a gang's later stage, named ``gang.stage``.
+
+    It is unique because such owners' names have no dot.
+    """
     return replace(identity, name=gang_names.fitting(f"{identity.name}.{stage}"))
 
 
@@ -121,6 +124,6 @@ def base(identity: observed_gangs.Identity) -> observed_gangs.Identity:
 
 
 def parents(identity: observed_gangs.Identity) -> tuple[str, ...]:
-    """Return `Gang.parents`: the keys of the stages that may have the leaders of a later one, the nearest first."""
+    """Return the keys of the earlier stages that may contain this stage's leaders, nearest first, for `Gang.parents`."""
     first = base(identity)
     return () if first == identity else tuple(filter(None, dict.fromkeys((identity.key.rpartition(".")[0], first.key))))

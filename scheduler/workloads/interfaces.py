@@ -1,12 +1,16 @@
-"""What the scheduler asks of an operator. To support a project, subclass one of these and list it in `operators`.
+"""The plugin interfaces for workload integrations ("operators"). Subclass one and list its module in `operators`.
 
-Operator -- any project; it may add watches, holds, and knowledge of its pods to gangs that others define
-GangOperator -- defines a kind of gang; needs `kind`, `prefix`, `owner_name` and `outline`
-WorkloadOperator -- its owner object has pod templates, as a Job has; needs `kind`, `prefix`, `watches` and `outline`
-GroupOperator -- its gang is the pods that name a group, from a minimum on
-BatchScheduler -- another scheduler whose labels and PodGroups Muster follows
+- `Operator`: any project. It may add watches, holds, and facts about its pods in gangs that other operators define.
+- `GangOperator`: defines a kind of gang. It needs `kind`, `prefix`, `owner_name` and `outline`.
+- `WorkloadOperator`: the owner object has pod templates, like a Job. It needs `kind`, `prefix`, `watches` and
+  `outline`.
+- `GroupOperator`: the gang consists of the pods that reference a group with a minimum.
+- `BatchScheduler`: another scheduler whose labels and PodGroups Muster honors.
 
-All other members have defaults. Operators have no state, and read the cluster only through `outlines.Objects`.
+All other members have defaults. Operators are stateless, and read the cluster only through `outlines.Objects`.
+
+A stage is a part of a workload that is scheduled as its own gang, because its pods are created after those of an
+earlier part.
 """
 
 from abc import ABC, abstractmethod
@@ -21,10 +25,10 @@ from scheduler.workloads.groups import group_objects, task_minimums
 
 
 class Replacement(Enum):
-    """Whether a gang gets new pods when all its pods are gone.
+    """Whether a gang's pods will be recreated after all of them are gone.
 
-    ``UNKNOWN``: its operator may restart it or be done with it; the owner is not watched. ``AT_ONCE``: a controller
-    replaces each pod, if that controller still exists. ``SOON``: the owner exists and still wants the gang.
+    ``UNKNOWN``: the owner is not watched, and may restart or finish. ``AT_ONCE``: each pod's controller replaces it, if
+    that controller still exists. ``SOON``: the owner exists and still needs the pods.
     """
 
     NONE = auto()
@@ -34,7 +38,11 @@ class Replacement(Enum):
 
 
 class Controllers(NamedTuple):
-    """The controllers of a gang's pods: kinds and names, whether every pod has one, and `replacements.is_renamed`."""
+    """The controllers of a gang's pods.
+
+    `names` holds (kind, name) pairs, `complete` means that every pod has a controller, and `renamed` comes from
+    `replacements.is_renamed`.
+    """
 
     names: Collection[tuple[str, str]]
     complete: bool
@@ -42,55 +50,55 @@ class Controllers(NamedTuple):
 
 
 class UnwatchedJob(NamedTuple):
-    """A kind of owner whose pods work only together, and for which Kueue's admission check reads only the Workload.
+    """Describes a job kind that needs gang scheduling, and that the Kueue admission check sees only through its Workload.
 
-    The check writes a gang name into the templates. That holds whatever PodGroup the operator adds to the pods, and also
-    where Muster may not watch the kind.
+    The check adds a gang name to the pod templates. This works regardless of any PodGroup that the operator adds, and
+    without permission to watch the kind.
     """
 
     keeps_pod_names: bool
-    """It recreates a lost pod under the same name."""
+    """Whether the job recreates a lost pod under the same name."""
     late_pod_set: str = ""
-    """A pod set whose one pod can't be counted on: it may be created only when the others are ready."""
+    """A single-pod pod set that the gang must not wait for, because it may be created only after the others are ready."""
 
 
 class Operator:
-    """A project whose pods Muster places."""
+    """The base class of an integration with a project whose pods Muster places."""
 
     watches: tuple[watched_kinds.WatchedKind[Any], ...] = ()
     unwatched_jobs: Mapping[str, UnwatchedJob] = {}
-    """By kind."""
+    """The project's job kinds that the admission check reads only through their Workloads, keyed by kind."""
     gang_holds: tuple[holds.Hold, ...] = ()
     pod_holds: tuple[holds.PodHold, ...] = ()
     grouping_keys: tuple[str, ...] = ()
-    """Labels and annotations by which the webhook sees that a pod without claims may have to wait for its gang."""
+    """Labels and annotations which show the webhook that a pod without claims may have to wait for its gang."""
     task_labels: tuple[str, ...] = ()
-    """Labels whose values tell masters, heads and drivers from workers."""
+    """Labels whose values distinguish masters, heads and drivers from workers."""
     exclusive_labels: Mapping[str, tuple[str, str, str]] = {}
-    """By a label that its webhook selects for exclusive placement: the annotation that asks for it, the kind, the unit."""
+    """Maps each label that the project uses for exclusive placement to (enabling annotation, owner kind, unit name)."""
 
     def is_cleanup(self, pod: pods.Pod) -> bool:
-        """Return whether a pod runs after the rest of its workload, and so is standalone whatever its labels say."""
+        """Return whether a pod runs after the rest of its workload, and is therefore standalone regardless of its labels."""
         return False
 
     def is_irreplaceable(self, pod: pods.Pod) -> bool:
-        """Return whether a job ends or loses its state with a pod, although the pod has a controller."""
+        """Return whether losing this pod ends its job or loses the job's state, even though the pod has a controller."""
         return False
 
     def subgroup(self, pod: pods.Pod) -> str | None:
-        """Return the subgroup whose affinity its webhook has written into a pod, None for none."""
+        """Return the subgroup for which the project's webhook added affinity terms to a pod, or None."""
         return None
 
     def is_subgroup_term(self, term: pod_spreading.AffinityTerm) -> bool:
-        """Return whether a term is such an affinity."""
+        """Return whether the project's webhook added this affinity term to place a subgroup."""
         return False
 
     def refine(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
-        """Return what a group needs, with the tasks that only its pods show."""
+        """Return a group's start requirements, extended with tasks that can only be inferred from its pods."""
         return needs
 
     def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
-        """Return whether ``minResources`` of a PodGroup needs no warning, because it is followed or adds nothing."""
+        """Return whether a PodGroup's ``minResources`` needs no warning, because it is honored or redundant."""
         return False
 
     def is_executor(self, pod: pods.Pod) -> bool:
@@ -98,15 +106,15 @@ class Operator:
         return False
 
     def executors(self, driver: pods.Pod, objects: outlines.Objects) -> Iterable[pods.Pod] | None:
-        """Return the pods that a living driver has created; None for any other pod."""
+        """Return the executor pods that an active driver pod has created, or None if the pod is not such a driver."""
         return None
 
     def minimum_advice(self, workload: observed_gangs.ObservedGang) -> str:
-        """Say after a semicolon why a waiting gang needs more pods than its group asks for; "" if it does not."""
+        """Return a message suffix ("; ...") on why a waiting gang needs more pods than its group's minimum, or ""."""
         return ""
 
     def missing_pods_advice(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
-        """Say after a semicolon why the missing pods of a group may never be created; "" if nothing is known."""
+        """Return a message suffix ("; ...") on why a group's missing pods may never be created, or ""."""
         return ""
 
 
@@ -114,48 +122,48 @@ class GangOperator(Operator, ABC):
     """An operator that defines a kind of gang."""
 
     kind: str
-    """The `Identity.kind` of its gangs, and the `WatchedKind.kind` of their owners if these are objects."""
+    """The `Identity.kind` of the operator's gangs, and the `WatchedKind.kind` of their owner objects, if any."""
     prefix: str
-    """The names of its gangs begin with it."""
+    """The prefix of the operator's gang names."""
     suffix = ""
-    """A pattern for what follows the owner's name in them, after a dash."""
+    """A regular expression for the part of a gang name that follows the owner's name and a dash."""
     kueue_kinds: tuple[str, ...] = ()
-    """The owner kinds of the Kueue Workloads that stand for its gangs."""
+    """The owner kinds of the Kueue Workloads that represent this operator's gangs."""
 
     has_templates = False
-    """See `WorkloadOperator`."""
+    """Whether the owner object has pod templates. See `WorkloadOperator`."""
     is_job = False
     """The owner runs to completion: it can be suspended, may name a prebuilt Workload, and backs off after a lost pod."""
     serves = False
-    """Its gangs run until somebody removes them."""
+    """Whether the gangs are services that run until they are deleted."""
     uniform = False
-    """All pods are of one template, and can work without each other."""
+    """Whether all pods come from one template and can work independently."""
     whole_roles = False
-    """Each role is a group in itself, whose first pods start together."""
+    """Whether each role is a group of its own, whose initial pods must start together."""
     role_minimums = False
     """``min-member`` on a pod template is the minimum of that role."""
     recreates_controllers = False
-    """It restarts a gang by recreating the controllers of the pods, so a new UID of these means no new workload."""
+    """Whether a restart recreates the pods' controllers, so that a new controller UID does not imply a new workload."""
     is_group = False
-    """See `GroupOperator`."""
+    """Whether the gang is a pod group with a minimum but no fixed size. See `GroupOperator`."""
     nested = False
     """The roles are PodGroups, each with its own minimum."""
     native = False
-    """kube-scheduler itself knows the group: it binds no pod below the minimum, and counts no pod that has ended."""
+    """Whether kube-scheduler also enforces the group. It binds no pod below the minimum, and ignores finished pods."""
     of_batch_scheduler = False
-    """The pods name their group as a `BatchScheduler` wants it."""
+    """Whether the pods declare their group with the labels or annotations of another scheduler."""
     provisional = False
-    """The gang may turn out to be part of such a group."""
+    """Whether the gang may turn out to be part of another scheduler's pod group."""
     gates_members = False
-    """Pods without devices wait for the minimum too."""
+    """Whether pods without devices also stay gated until the group reaches its minimum."""
     minimum_field = ""
-    """Where the owner has the gang's minimum."""
+    """The path of the owner's field that holds the gang's minimum."""
     failure_events = "FailedCreate"
-    """The Events that say why pods can't be created."""
+    """The reason of the Events that explain why the owner cannot create pods."""
     expects_followers = False
-    """It is a fault if a leader runs for long without its followers."""
+    """Whether it is an error for a leader pod to run for long without its follower pods."""
     keeps_companions = False
-    """Its pods without devices run on when the gang is evicted."""
+    """Whether pods without devices keep running when the gang is evicted."""
 
     @property
     def has_minimum(self) -> bool:
@@ -177,7 +185,7 @@ class GangOperator(Operator, ABC):
         return observed_gangs.Identity(namespace, gang_names.fitting(f"{self.prefix}-{owner}"), self.kind, owner)
 
     def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
-        """Return the gang of one of its pods; None while the pod lacks a label that will tell."""
+        """Return the gang identity of one of this operator's pods, or None while the pod lacks a required label."""
         return self.identity(pod.namespace, owner)
 
     def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
@@ -185,23 +193,23 @@ class GangOperator(Operator, ABC):
         return identity
 
     def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
-        """Return whether the owner of one of its pods is only a part of a larger gang."""
+        """Return whether the pod's owner is only one part of a larger gang."""
         return False
 
     def is_readable(self, objects: outlines.Objects) -> bool:
-        """Return whether Muster watches its owners, or will; otherwise its pods count as if they had none."""
+        """Return whether Muster can watch this operator's owner objects. If not, their pods are treated as ownerless."""
         return True
 
     def has_device_templates(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether the owner has templates with devices whose pods may come later, or be of another gang."""
+        """Return whether the owner has pod templates that request devices, even if those pods come later or join another gang."""
         return False
 
     def adopt(self, own: "GangOperator", pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
-        """Return its gang if API objects show that a pod of the operator `own` belongs there."""
+        """Take over a pod that the operator `own` identified: return this operator's gang if the pod belongs there, or None."""
         return None
 
     def workload_owner(self, metadata: JsonObject) -> pods.Owner | None:
-        """Return the owner of one of its Kueue Workloads, where that is not the Workload's controller."""
+        """Return the job that a Kueue Workload represents if it differs from the Workload's controller, else None."""
         return None
 
     def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
@@ -214,11 +222,11 @@ class GangOperator(Operator, ABC):
         return objects.get(self.kind, identity.namespace, identity.owner)
 
     def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
-        """Return an object with the labels, annotations and spec that hold for all pods of a gang."""
+        """Return an object with the labels, annotations and spec that apply to all pods of a gang, by default its owner."""
         return self.owner(identity, objects) or {}
 
     def owner_uid(self, labels: Mapping[str, str]) -> str:
-        """Return the UID of the owner from a pod's labels, where that is not the pod's controller."""
+        """Return the gang owner's UID from a pod's labels if that owner is not the pod's direct controller, else ""."""
         return ""
 
     def owns_group(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
@@ -226,15 +234,15 @@ class GangOperator(Operator, ABC):
         return group == identity.owner
 
     def linked_groups(self, identity: observed_gangs.Identity) -> Sequence[str]:
-        """Return the groups of which a gang consists, if these are several."""
+        """Return the names of the linked pod groups that form a gang, or () unless there are several."""
         return ()
 
     def awaits_devices(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
     ) -> bool:
-        """Return whether a pod without claims is created together with others that may have some.
+        """Return whether a pod without claims should be gated because other pods of its gang may need devices.
 
-        `claimed` are the extended resources that become claims.
+        `claimed` contains the extended resources that count as device requests.
         """
         return self.gates_members
 
@@ -243,31 +251,31 @@ class GangOperator(Operator, ABC):
         return ()
 
     def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity | None:
-        """Return the stage that has to run in the domain of a pod of the stage `leader`."""
+        """Return the stage whose pods must run in the same domain as pod `index` of `role` in the stage `leader`, or None."""
         return None
 
     def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
-        """Return by how many pods a running group is below its minimum; pods that succeeded count."""
+        """Return how many pods a running group lacks to reach its minimum. Succeeded pods count toward the minimum."""
         return 0
 
     def disagreement(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
-        """Say how the minimums differ that the pods of a group carry; "" if they agree."""
+        """Return a message if the pods of a group declare different minimums, else ""."""
         return ""
 
     def replacement(
         self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
     ) -> Replacement:
-        """Return whether a gang gets new pods when all its pods are gone."""
+        """Return whether a gang's pods will be recreated after all of them are gone."""
         return Replacement.UNKNOWN
 
     def may_restart(
         self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
     ) -> bool:
-        """Return whether anything suggests that a job goes on whose `replacement` is unknown."""
+        """Return whether there are signs that a job will restart, in the case that `replacement` returned ``UNKNOWN``."""
         return False
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether an owner with templates exists, and creates the pods of a stage if they are missing."""
+        """Return whether the owner still exists and would recreate the stage's missing pods from its templates."""
         return False
 
     def runs_in_waves(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
@@ -279,11 +287,11 @@ class GangOperator(Operator, ABC):
         return self.is_job and bool(((self.owner(identity, objects) or {}).get("spec") or {}).get("suspend"))
 
     def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
-        """Say that the owner has ended or is about to; "" if it goes on."""
+        """Return a message if the owner has finished or is about to, else ""."""
         return ""
 
     def stopped_by(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
-        """Say what has become of the owner object if it has no pods to run now; else ""."""
+        """Return a message if the owner is gone, being deleted, finished or suspended, else ""."""
         if not self.watches:
             return ""
         if (item := self.owner(identity, objects)) is None:
@@ -294,11 +302,11 @@ class GangOperator(Operator, ABC):
         return self.ending(identity, item, objects) or suspended
 
     def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
-        """Return whether replicas have devices that a rollout updates only after this one has started."""
+        """Return whether devices are held by old replicas that a rolling update replaces only after this replica starts."""
         return False
 
     def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
-        """Say which change by a user keeps the owner from creating the right number of pods; "" for none."""
+        """Describe a user's change that prevents the owner from creating the right number of pods, or return ""."""
         return ""
 
     def former_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
@@ -306,31 +314,34 @@ class GangOperator(Operator, ABC):
         return []
 
     def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: outlines.Objects) -> str:
-        """Say after a semicolon what may keep the owner from creating the pods of a later stage; "" for nothing."""
+        """Return a message suffix ("; ...") on why the owner may not be creating a later stage's pods, or ""."""
         return ""
 
     def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
-        """Say why a pod is in no plan, and whether that is a fault. `problem` is its PodGroup's, or the `obstacle`."""
+        """Return a message explaining why a pod has no rank in its gang's plan, and whether that is an error.
+
+        `problem` is the error of the pod's PodGroup, or the result of `obstacle`.
+        """
         why = f"{identity.where} has no such index to run now, or another pod has it"
         return f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {self.kind}", True
 
 
 class WorkloadOperator(GangOperator):
-    """An operator whose owner object has the templates of its pods, and recreates lost ones.
+    """An operator whose owner object has pod templates and recreates lost pods.
 
-    Its gangs are known before their pods exist, for what-if and Kueue's admission check.
+    Its gangs can be predicted before their pods exist, which what-if and the Kueue admission check rely on.
     """
 
     has_templates = True
     spec_types: Mapping[str, str] = {}
-    """For what-if to find misspelt fields, as in `manifest_fields`; the type of ``spec`` is the `kind` plus "Spec"."""
+    """The schema with which what-if finds misspelt fields (see `manifest_fields`). The root type is `kind` plus "Spec"."""
     reviewed_kinds: tuple[str, ...] = ()
-    """The kinds in which the webhook looks for `missing_fields`."""
+    """The kinds that the webhook checks with `missing_fields`."""
     pod_set_names: Mapping[str, str] = {}
-    """Kueue's pod sets by role, where their names differ."""
+    """Maps role names to Kueue pod set names, where they differ."""
 
     def owner_name(self, pod: pods.Pod) -> str:
-        """By default, the owner is the pod's controller."""
+        """Return the name of the pod's controller if it has this operator's kind and API group, else ""."""
         ours = pod.owner.kind == self.kind and pod.owner.api_version.partition("/")[0] == self.watches[0].group
         return pod.owner.name if ours else ""
 
@@ -339,31 +350,31 @@ class WorkloadOperator(GangOperator):
         yield self.identity(namespace, name)
 
     def created_by(self, item: JsonObject) -> JsonObject | None:
-        """Return the template of the owner that an object of another kind creates, None if it creates none."""
+        """If `item` is a higher-level object that creates this operator's kind, return its template for that, else None."""
         return None
 
     def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
-        """Return the `workload` and `job` for `pods.read_template`."""
+        """Return placeholder values for the workload and Job labels that controllers add, for `pods.read_template`."""
         return identity.owner, ""
 
     def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
-        """Return the fields that the spec of a pod's controller lacks to survive an eviction."""
+        """Return the fields that must be added to a controller's spec for it to survive the eviction of its pods."""
         return ()
 
     def fails_by_eviction(
         self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects
     ) -> bool:
-        """Return whether the owner may fail if some pods that it controls itself are evicted before they start."""
+        """Return whether evicting these directly owned pods before they start could make the owner fail."""
         return False
 
     def restarts_failed_job(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether the owner is sure to restart if a Job of it fails now."""
+        """Return whether the owner is certain to restart if one of its child Jobs fails now."""
         return False
 
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
     ) -> tuple[kueue.PodSet, ...]:
-        """Return the pod sets of a readmitted Workload without the pods that have finished; see `pod_sets`."""
+        """Return the pod sets of a readmitted Kueue Workload, with their counts reduced by the pods that have finished."""
         return admitted
 
     def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
@@ -385,7 +396,7 @@ class GroupOperator(GangOperator):
     is_group = True
 
     def exists(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """Return whether nobody has deleted the group's object."""
+        """Return whether the group's API object exists and is not being deleted."""
         item = self.owner(identity, objects)
         return item is not None and "deletionTimestamp" not in item["metadata"]
 
@@ -398,49 +409,49 @@ class GroupOperator(GangOperator):
 
 
 class BatchScheduler(Operator):
-    """Another scheduler. Workloads that were written for it run as they are."""
+    """An integration that reads another batch scheduler's labels and PodGroups, so that its workloads run unchanged."""
 
     scheduler_names: tuple[str, ...] = ()
-    """Pods with one of these as ``schedulerName`` are neither gated nor pinned: it places whole gangs itself."""
+    """The scheduler's ``schedulerName`` values. It places those gangs itself, so Muster neither gates nor pins them."""
     pod_group: type[group_objects.PodGroup] | None = None
     group_label = ""
-    """A label that names its PodGroup. It precedes the keys of all other schedulers."""
+    """The pod label that names this scheduler's PodGroup. It takes precedence over all other schedulers' keys."""
     group_keys: tuple[str, ...] = ()
-    """Keys that name its PodGroup if the pod carries no minimum."""
+    """Pod keys that name this scheduler's PodGroup, used if the pod declares no minimum itself."""
     name_keys: tuple[str, ...] = ()
     minimum_keys: tuple[str, ...] = ()
-    """Labels or annotations with which each pod names its group, and says how many pods that needs."""
+    """The labels or annotations with which a pod declares its group's name (`name_keys`) and minimum."""
     subgroup_label = ""
-    """A label that names a part of the group without which the others may start."""
+    """The label that names an optional subgroup, without which the other pods may start."""
     link_key = ""
     """An annotation that lists groups which start together."""
     owner_keys: tuple[str, ...] = ()
-    """Keys that it also reads on Deployments and other owners that Muster does not watch."""
+    """Keys that this scheduler also reads from Deployments and other owners that Muster does not watch."""
     protection_keys: tuple[str, ...] = ()
     topology_keys: tuple[str, ...] = ()
-    """Keys from which it would make the topology of a PodGroup."""
+    """Keys from which this scheduler would derive a PodGroup's topology constraint."""
     cooldown_key = ""
-    """A key that makes the start time of a pod matter."""
+    """The key that protects a pod from preemption for a period after it starts."""
     domain = ""
     known_keys: tuple[str, ...] = ()
     ignored_keys = ""
-    """Other keys of the `domain` get an Event, unless they match this pattern: its controllers write those."""
+    """A pattern for controller-written keys. Other unrecognized keys under `domain` cause a warning Event."""
 
     def group_of(self, labels: Mapping[str, str], notes: Mapping[str, str]) -> group_objects.GroupLabel | None:
-        """Return the group that a pod names without `name_keys`."""
+        """Return the pod group declared in labels or annotations (`notes`) by means other than `name_keys`, or None."""
         named = (group_objects.GroupLabel(key, notes[key], False) for key in self.group_keys if notes.get(key))
         return next(named, None)
 
     def minimum(self, pod: pods.Pod) -> int:
-        """Return the minimum that a pod carries without `minimum_keys`, 0 for none."""
+        """Return the group minimum that a pod declares by means other than `minimum_keys`, or 0."""
         return 0
 
     def job_minimum(self, notes: Mapping[str, str]) -> int | None:
-        """Return the minimum that the annotations of a Job give it."""
+        """Return the gang minimum declared in a Job's annotations, or None."""
         return None
 
     def linked(self, pod: pods.Pod, objects: outlines.Objects) -> list[str]:
-        """Return the groups that start together with a pod's, its own too, sorted; empty if that is only one."""
+        """Return the sorted names of the groups that must start with a pod's group, including it, or [] if it is unlinked."""
         return []
 
     def needs(
@@ -450,18 +461,18 @@ class BatchScheduler(Operator):
         beside: Sequence[pods.Pod],
         objects: outlines.Objects,
     ) -> task_minimums.Needs | None:
-        """Return what a group needs to start, where neither one PodGroup nor one number says it."""
+        """Return a group's start requirements if a single PodGroup or minimum cannot express them, else None."""
         return None
 
     def check(self, group: group_objects.PodGroup) -> None:
         """Raise `BadInput` for a PodGroup that could never start."""
 
     def level(self, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
-        """Return the level that annotations require of a group, "" for none."""
+        """Return the topology level that this scheduler's annotations require for a group, or ""."""
         return ""
 
     def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
-        """Return its key for a queue, and the queue that the owners of a pod name, or the pod, which comes last."""
+        """Return this scheduler's queue key and the queue name found in `items`, which lists a pod's owners and then the pod."""
         return "", None
 
     def protects(self, item: JsonObject) -> bool:
@@ -469,29 +480,29 @@ class BatchScheduler(Operator):
         return self.guarantees(item)
 
     def guarantees(self, item: JsonObject) -> bool:
-        """Return whether it does so in a way that also forbids them to borrow quota."""
+        """Return whether an object marks its pods non-preemptible in a way that also forbids them to borrow quota."""
         return False
 
     def prefers_to_stay(self, pod: pods.Pod) -> bool:
-        """Return whether a pod is to be evicted only if no others suffice."""
+        """Return whether a pod should be preempted only as a last resort."""
         return False
 
     def cooldown_s(self, pod: pods.Pod) -> float:
-        """Return for how long after its start a pod is not preempted."""
+        """Return how many seconds a pod is protected from preemption after it starts."""
         return 0.0
 
     def preemption_delay_s(self, pod: pods.Pod, objects: outlines.Objects) -> float:
-        """Return for how long after the creation of its oldest pod a gang preempts nobody."""
+        """Return how many seconds after the creation of its oldest pod a gang must wait before preempting others."""
         return 0.0
 
     def grace_s(self, members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None) -> float:
-        """Return for how long a gang is not evicted for having lost pods; infinite for never."""
+        """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
         return 0.0
 
     def unread(
         self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
     ) -> Iterable[str]:
-        """Return a sentence for each of its `known_keys` that has no effect on a gang."""
+        """Return a warning for each of this scheduler's `known_keys` that is set but has no effect on the gang."""
         return ()
 
     def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterable[str]:
@@ -499,5 +510,5 @@ class BatchScheduler(Operator):
         return ()
 
     def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
-        """Return its other keys that have an effect on a gang, each with a sentence about the rest, or ""."""
+        """Return keys outside `known_keys` that do affect a gang, each with a warning about its ignored part, or ""."""
         return {}

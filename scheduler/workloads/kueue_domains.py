@@ -1,8 +1,8 @@
-"""Domains that Kueue's topology-aware scheduling has chosen, as domains of roles.
+"""Translates the assignments of Kueue's topology-aware scheduling into required domains for a gang's roles.
 
-Kueue writes them into the Workload, pod set by pod set, and later a node selector into each pod, rank by rank where it
-can read the ranks: the domains in the order of its list, each filled before the next. Pods that are placed otherwise fit
-nowhere. That order can't be told from the values: Kueue sorts hosts by the levels above them, and writes only the hosts.
+Kueue stores one assignment per pod set in the Workload, and later adds a node selector to each pod. Where it can read
+ranks, it fills the listed domains in rank order, so pods that Muster placed differently would be unschedulable. The
+order cannot be derived from the values, because Kueue sorts hosts by their parent domains but stores only the hosts.
 """
 
 import itertools
@@ -18,25 +18,25 @@ from scheduler.objects import kueue, pods
 from scheduler.workloads import observed_gangs, outlines, roles, well_known
 
 UNCOUNTED = frozenset({reasons.Reason.GPUS, reasons.Reason.SHAPE, reasons.Reason.NICS, reasons.Reason.PARTITION})
-"""Shortages that Kueue does not see when it assigns places."""
+"""The kinds of shortage that Kueue does not account for when it assigns domains."""
 
 
 def assigned(
     gang_roles: Sequence[roles.Role], objects: outlines.Objects, staged: bool = False
 ) -> Iterator[observed_gangs.AssignedDomain]:
-    """Yield the domains of each role whose pods name a Workload with a topology assignment, in the order of ranks.
+    """Yield, in rank order, the domains that Kueue assigned to each role whose pods reference a Workload.
 
     Parameters
     ----------
     staged : bool
-        Whether a pod set may have more pods than the roles: in other stages, finished, or not made yet.
+        Whether a pod set may have pods outside these roles: in other stages, finished, or not created yet.
 
     Raises
     ------
     NotYet
-        The assignment has still to come.
+        The assignment is still pending.
     BadInput
-        It has too few places, or too many where that can't be.
+        The assignment has too few slots, or too many without `staged`.
     """
     for name, sets in _by_pod_set(gang_roles).items():
         item = objects.get(well_known.WORKLOAD, *name)
@@ -57,8 +57,8 @@ def assigned(
 
 
 def advice(workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> str:
-    """Say who has chosen places that lack devices, and what helps; "" where Kueue has chosen none."""
-    by_kueue = any(each.domain for each in workload.within)  # the domain of a leader is given by its node
+    """Return a message suffix with remedies if a gang is rejected because Kueue assigned domains that lack devices, else ""."""
+    by_kueue = any(each.domain for each in workload.within)  # a leader's domain is given by node instead
     if not (by_kueue and refusal.confined and refusal.reason in UNCOUNTED):
         return ""
     return (
@@ -76,9 +76,10 @@ def are_several(assignments: Iterable[kueue.Assignment | None]) -> bool:
 def has_spread(
     followers: gangs.Followers | None, flavors: Iterable[Iterable[str]], assignments: Iterable[kueue.Assignment | None]
 ) -> bool:
-    """Return whether Kueue has spread followers over several domains, or given them other flavours than their leader.
+    """Return whether Kueue spread a leader's follower pods over several domains, or gave them different flavors.
 
-    Room for these would be looked for on the nodes to which it binds their leader. Flavours and assignments are by pod set.
+    Muster would wrongly look for their capacity on the leader's nodes. `flavors` and `assignments` have one entry per
+    pod set.
     """
     if followers is None or not followers.level:
         return False
@@ -86,7 +87,7 @@ def has_spread(
 
 
 def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
-    """Return roles without the followers that Kueue has spread."""
+    """Return the roles, dropping the reservation for follower pods wherever Kueue spread these across domains or flavors."""
 
     def is_spread(role: roles.Role) -> bool:
         sets = [pod_set for pod in itertools.islice(role.seats.values(), 1) for pod_set in _pod_sets(pod, objects)]
@@ -100,7 +101,7 @@ def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Object
 
 
 def _by_pod_set(gang_roles: Sequence[roles.Role]) -> dict[tuple[str, str], dict[str, list[roles.Role]]]:
-    """Gather roles by the Workload and the pod set that their pods name; those whose pods name none are left out."""
+    """Group roles by the Workload and pod set that their pods reference. Roles without a Workload are omitted."""
     gathered: dict[tuple[str, str], dict[str, list[roles.Role]]] = {}
     for role in gang_roles:
         pod = next(iter(role.seats.values()), None)
@@ -113,16 +114,16 @@ def _by_pod_set(gang_roles: Sequence[roles.Role]) -> dict[tuple[str, str], dict[
 
 @dataclass(frozen=True, slots=True)
 class RoleRanks:
-    """A role of a pod set.
+    """One role's pods within a Kueue pod set.
 
     Attributes
     ----------
     count : int
-        How many of its pods have to run and get devices.
+        The number of pods that must run and get devices.
     made : Mapping of int to Pod
-        Those that exist, by index.
+        The existing pods, by index.
     together : bool
-        Whether the pods of its template name one claim, whose devices are on one node.
+        Whether the pods share one claim and therefore need the same node.
     """
 
     name: str
@@ -134,14 +135,16 @@ class RoleRanks:
 def places(
     assignment: kueue.Assignment, sharing: Sequence[RoleRanks], where: str, staged: bool = False
 ) -> Iterator[observed_gangs.AssignedDomain]:
-    """Share the places of one pod set out to its roles: a pod keeps the place that Kueue wrote into it, others follow in order.
+    """Distribute the domains in a pod set's topology assignment among its roles.
 
-    Where the roles are `staged` and only a part of the pod set, their places are unknown until Kueue has written them.
+    A pod that already has Kueue's node selector keeps that domain, and the other pods fill the remaining slots in
+    order. If the roles are `staged` and cover only part of the pod set, their domains are unknown until Kueue writes a
+    selector.
 
     Raises
     ------
     BadInput
-        It has places for another number of pods than have to run, or several for pods that share devices.
+        The slot count differs from the pod count, or pods that share a claim are assigned to several domains.
     """
     domains = assignment.domains
     if len(domains) == 1:
@@ -190,7 +193,7 @@ def _selected(pod: pods.Pod | None, levels: Sequence[str]) -> tuple[str, ...] | 
 
 
 def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
-    """Return the node labels by which Kueue assigns a place to each pod of a pod set; none without an assignment."""
+    """Return the node label keys used by the topology assignments of a pod's Kueue Workload, if it has any."""
     sets = _pod_sets(pod, objects)
     return frozenset(
         level for pod_set in sets for level in (pod_set.get("topologyAssignment") or {}).get("levels") or ()
@@ -198,25 +201,25 @@ def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
 
 
 def count_of_places(pod: pods.Pod, objects: outlines.Objects) -> int:
-    """Return to how many pods of a pod's set Kueue has assigned a place; 0 without an assignment."""
+    """Return the number of pods in Kueue's topology assignment for this pod's pod set, or 0 without an assignment."""
     own = (each for each in _pod_sets(pod, objects) if each["name"] == pod.labels.get(well_known.KUEUE_POD_SET))
     assignment = next(own, {}).get("topologyAssignment")
     return kueue.read_assignment(assignment, f"the Workload of pod {pod.key}").count if assignment else 0
 
 
 def _pod_sets(pod: pods.Pod, objects: outlines.Objects) -> Sequence[JsonObject]:
-    """Return what Kueue has assigned to each pod set of a pod's Workload."""
+    """Return the ``podSetAssignments`` of a pod's Kueue Workload."""
     name = pod.annotations.get(well_known.KUEUE_WORKLOAD)
     return _assigned_sets(objects.get(well_known.WORKLOAD, pod.namespace, name) if name else None)
 
 
 def _assigned_sets(item: JsonObject | None) -> Sequence[JsonObject]:
-    """Return what Kueue has assigned to each pod set of a Workload."""
+    """Return a Workload's ``status.admission.podSetAssignments``."""
     return (((item or {}).get("status") or {}).get("admission") or {}).get("podSetAssignments") or ()
 
 
 def _running(sharing: Sequence[RoleRanks]) -> bool:
-    """Return whether all pods that are left have a node, so that nothing is left to choose."""
+    """Return whether all pods of the roles exist and are bound, so that no domain remains to be chosen."""
     return all(len(role.made) == role.count and all(pod.node for pod in role.made.values()) for role in sharing)
 
 

@@ -1,4 +1,4 @@
-"""The model's gang of an outline and its roles: constraints, minimum, priority, tenant."""
+"""Builds a `gangs.Gang` from a gang outline and its roles, including constraints, minimum, priority and tenant."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -14,17 +14,17 @@ Constraint = gangs.TopologyConstraint
 
 
 def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> gangs.Gang | None:
-    """Return the gang; None while the request of a role is not known.
+    """Build the `Gang` for an outline, or return None while a role's request is unknown.
 
     Raises
     ------
     ValueError
-        The gang contradicts itself.
+        The gang's settings contradict each other.
     """
     owner = outlines.annotations(outline.item)
     _check_name(outline, owner)
     if any(role.request is None and not role.part.role for role in gang_roles):
-        return None  # pods of several kinds, which need not agree
+        return None  # the unnamed role may still split into several, whose annotations need not agree
     asked = [
         topology_requests.of_role(topology_requests.notes(role.part, _pods(role)), owner, role.part, role.count)
         for role in gang_roles
@@ -58,14 +58,14 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
 def as_foreseen(
     gang: gangs.Gang, outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> gangs.Gang:
-    """Return a gang that was made from pod sets with all else that `of` reads from pods.
+    """Fill in tenant, priority, preemption settings and limits for a gang that was built from Kueue pod sets.
 
-    Pod sets may be of several stages, which need not agree in their annotations.
+    Unlike `of`, this does not require the annotations to agree, because the pod sets may belong to different stages.
 
     Raises
     ------
     ValueError
-        They name several tenants, or an annotation can't be read.
+        The pods name several tenants, or an annotation is malformed.
     """
     notes = (outlines.annotations(outline.item), *(pod.annotations for pod in members))
     everyone = [annotations.read(each, outline.where, whole=False) for each in notes]
@@ -80,14 +80,17 @@ def _described(
     objects: outlines.Objects,
     gang_roles: Sequence[roles.Role] = (),
 ) -> gangs.Gang:
-    """Return a gang with its tenant, priority, protection and shared rules; the owner is the first of `everyone`."""
+    """Return `shape` with its tenant, priority, preemption settings, time limits and cross-gang rules filled in.
+
+    `everyone` holds the parsed annotations, with the owner's first.
+    """
     latest = outlines.latest(members)
     least = min((pod.priority for pod in members), default=0)
     priority = _priority(outline, members, least, objects)
     living = [seat.pod for part in outline.parts for seat in part.seated if not seat.pod.gone] or members
     most = max((least, *(pod.priority for pod in living), *batch_pod_groups.kept_priorities(members, objects)))
     planned = {pod.uid for pod in members}
-    unplanned = [pod for pod in living if pod.uid not in planned]  # they would leave with the others
+    unplanned = [pod for pod in living if pod.uid not in planned]  # they would be evicted with the gang
     protected = _is_protected(outline.item, [*members, *unplanned], objects)
     guaranteed = protected and _is_guaranteed(outline.item, [*members, *unplanned], objects)
     allowed = all(each.preemptible is not False for each in everyone) and _may_leave(unplanned)
@@ -123,12 +126,12 @@ def _described(
 def with_standing(
     gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects = outlines.NOTHING
 ) -> gangs.Gang:
-    """Return a gang that was made from its running pods with what its owner and its other pods say of evictions.
+    """Apply the priority, preemption settings and time limits of the owner and all pods to a gang rebuilt from running pods.
 
     Raises
     ------
     ValueError
-        An annotation of the owner can't be read.
+        An annotation of the owner is malformed.
     """
     living = [pod for pod in members if not pod.gone]
     with_devices = [pod for pod in living if pod.has_devices]
@@ -160,15 +163,15 @@ def _may_leave(members: Sequence[pods.Pod]) -> bool:
 
 
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether the marks of another scheduler forbid the eviction of a gang whose owner does not allow it."""
+    """Return whether another scheduler's labels or annotations forbid evicting any pod of the gang."""
     return any(batch_pod_groups.protects(pod, objects, owner) for pod in templates.one_of_each(members))
 
 
 def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> int:
-    """Return how many ranks reach up to the last pod that Volcano's mark protects; 0 if that is the gang's last pod.
+    """Return the number of leading ranks up to the last non-preemptible pod, or 0 if that covers the whole gang.
 
-    A pod that is still to come counts as protected if another one of its role is. The first rank stands for pods
-    without devices.
+    A missing pod counts as protected if another pod of its role is. If only pods without devices are protected, the
+    first rank represents them.
     """
     protected: list[bool] = []
     for role in gang_roles:
@@ -188,13 +191,16 @@ def _is_resident(members: Sequence[pods.Pod]) -> bool:
 
 
 def _may_preempt(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether others may be evicted for a gang: its owner, each pod and the class of each PodGroup can forbid it."""
+    """Return whether a gang may preempt others. Its owner, any pod or any PodGroup's PriorityClass can forbid that."""
     allowed = (owner.get("spec") or {}).get("preemptionPolicy") != "Never"
     return allowed and all(pod.preempts for pod in members) and batch_pod_groups.preempts(members, objects)
 
 
 def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least: int, objects: outlines.Objects) -> int:
-    """Return what the owner, a PodGroup or the pods say: a sandbox that is only kept warm is the last of its class."""
+    """Return a gang's priority: the owner's, else a PodGroup's, else the lowest pod priority `least`.
+
+    Warm-pool sandbox pods get one less, so that they rank last within their class.
+    """
     given = batch_pod_groups.priority(members, objects) if outline.priority is None else outline.priority
     if given is not None:
         return given
@@ -206,12 +212,12 @@ def _has_state(pod: pods.Pod) -> bool:
 
 
 def _balances(members: Sequence[pods.Pod]) -> tuple[gangs.Balance, ...]:
-    """Return the rules that all pods share with pods of other gangs; levels are node labels as yet."""
+    """Return the anti-affinity and spread rules that all the pods have in common. Their levels are still node label keys."""
     return tuple(sorted(set.intersection(*(set(pod.shared_rules) for pod in members)))) if members else ()
 
 
 def _check_name(outline: outlines.GangOutline, owner: Mapping[str, str]) -> None:
-    """Refuse the name of a gang on the owner object if the pods do not have it: there it names no gang."""
+    """Raise `BadInput` if the gang name annotation is on the owner object. It only has an effect on pods."""
     if names.GANG_NAME in owner:
         raise bad_input.BadInput(
             "is set on the owner object, but the pods do not carry it",
@@ -240,10 +246,10 @@ def _constraint(
     asked: Sequence[topology_requests.TopologyRequest],
     gang_roles: Sequence[roles.Role],
 ) -> tuple[Constraint, bool]:
-    """Return what holds for the gang as a whole, and whether the constraints of the roles are in it.
+    """Return the gang-wide topology constraint, and whether the roles' constraints were merged into it.
 
-    They are where all roles say the same and mean one domain together: pods that name their gang themselves and no roles,
-    and pod sets that are all in one Kueue group.
+    They are merged if all roles have the same constraint and must share one domain: pods of an annotated gang without
+    named roles, or pod sets in a single Kueue pod set group.
     """
     required = topology_requests.same(
         (outline.required, "the owner's topology"), (above.required, names.REQUIRED_LEVEL), outline.where
@@ -262,12 +268,12 @@ def _constraint(
 def _together(
     outline: outlines.GangOutline, asked: Sequence[topology_requests.TopologyRequest], gang_roles: Sequence[roles.Role]
 ) -> bool:
-    """Return whether what the roles ask for means all of them in one domain.
+    """Return whether the roles' topology requests mean one domain for the whole gang instead of one per role.
 
     Raises
     ------
     BadInput
-        Pod sets of one Kueue group, beside others, that ask for different levels.
+        One of several Kueue pod set groups contains pod sets that request different levels.
     """
     sets = {each.together for each in asked}
     for group in sorted(sets - {""}) if len(sets) > 1 else ():
@@ -286,12 +292,12 @@ def _together(
 
 
 def _split(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> bool:
-    """Return whether the roles are pods of one template that ask for different things: its topology holds for all of them.
+    """Return whether all roles come from one template whose pods have different requests, so that its topology spans them.
 
     Raises
     ------
     BadInput
-        The template is one of several, and has a topology of its own.
+        Such a split template has its own topology constraint, and the gang also has other templates.
     """
     parts = [role.name if role.group else role.part.role for role in gang_roles]
     several = next((part for part in parts if part and parts.count(part) > 1), "")
@@ -314,14 +320,14 @@ def _minimum(
     gang_roles: Sequence[roles.Role],
     updated: bool,
 ) -> int:
-    """Return how many pods have to be placed for the gang to start, 0 for all; the owner is the first of `everyone`."""
+    """Return how many pods must be placed for the gang to start, or 0 for all. `everyone` starts with the owner."""
     size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
     on_pods = any(role.own_minimum for role in gang_roles)
     by_role = on_pods or (operators.of(outline.identity).role_minimums and any(part.least for part in outline.parts))
     wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
-    most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage starts whole
-    # Once a gang has started, pods succeed and owners scale down: it runs on with those that are left.
+    most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage needs all pods
+    # A started gang may shrink as pods succeed or its owner scales down, and continues with the remaining pods.
     started = any(seat.pod.released for part in outline.parts for seat in part.seated)
     if minimum > max(most, outline.full) and not started:
         raise bad_input.BadInput(
@@ -332,7 +338,7 @@ def _minimum(
             remedy=f"write at most {most}",
         )
     if updated and outline.min_member > 1:
-        minimum = 0  # the group's own minimum follows its pods once it has started
+        minimum = 0  # once the group has started, its own minimum tracks its pods
     if minimum and outline.min_member > 1 and minimum != outline.min_member:
         named = any(names.ROLE in pod.annotations for role in gang_roles for pod in _pods(role))
         may_wait = named and minimum < outline.min_member and not any(part.role for part in outline.parts)
@@ -346,7 +352,7 @@ def _minimum(
     if any(part.least for part in outline.parts):
         return min(max(minimum, size - spare, 1), size) if minimum or spare else 0
     beside = sum(len(part.slots) for part in outline.parts) - size
-    """Pods that need no devices: the owner's minimum counts them."""
+    """The number of pods without devices, which the owner's minimum includes."""
     minimum = minimum or (outline.min_member and max(1, outline.min_member - beside))
     by_task = any(part.task_minimums for part in outline.parts)
     return min(max(minimum, size - spare) if on_pods or by_task else minimum, size)

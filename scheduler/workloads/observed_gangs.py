@@ -1,4 +1,4 @@
-"""A gang as it is found in the cluster: the model's gang, its pods by rank, and what is still missing."""
+"""Value types for a gang as observed in the cluster: its identity, its pods by rank, and what is still missing."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -9,24 +9,25 @@ from scheduler.objects import pods
 
 
 def called(kind: str, namespace: str, name: str) -> str:
-    """Return an object as users call it: both kinds of PodGroup have one name."""
+    """Format an object as ``Kind namespace/name`` for messages. The coscheduling kind is shown as PodGroup."""
     return f"{kind.removeprefix('Sigs')} {namespace}/{name}"
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Identity:
-    """Which gang a pod belongs to, read from the pod alone.
+    """Identifies a gang.
 
     Attributes
     ----------
     name : str
         Name of the GangPlacement: ``jobset-x``, ``job-x``, ``lws-x-0``, ``podgroup-x``, ``gang-x``, ``pod-x``.
     kind : str
-        That of its operator, see `operators.of`.
+        The kind of the gang's operator. See `operators.of`.
     owner : str
-        Name of the object that describes the gang (the JobSet, say).
+        The name of the object that defines the gang, such as a JobSet.
     key : str
-        Name of the model's gang: ``namespace/name``. It is stored, since it is read 200 times on the way of a pod.
+        ``namespace/name``, the gang's name in the decision machine. It is precomputed, because it is read 200 times per
+        pod.
     """
 
     namespace: str
@@ -40,22 +41,22 @@ class Identity:
 
     @property
     def where(self) -> str:
-        """Return the object that describes the gang as users call it."""
+        """Return the gang's owner as ``Kind namespace/name``, for messages."""
         return called(self.kind, self.namespace, self.owner)
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A pod with its place in the gang.
+    """A pod with its role and rank in a gang.
 
     Attributes
     ----------
     rank : int
-        Its place among the pods that have to run now, by which the machine counts.
+        The pod's position among the pods that must run now. The decision machine uses this rank.
     index : int
-        The same within the role.
+        The pod's position within its role.
     number : int
-        Its rank for users, which it keeps when pods of lower ranks finish; -1 for `rank`.
+        The user-visible rank, which stays the same when lower-ranked pods finish. -1 means `rank`.
     """
 
     rank: int
@@ -72,18 +73,18 @@ class Member:
 
 @dataclass(frozen=True, slots=True, order=True)
 class AssignedDomain:
-    """A domain that pods of a role must be in, because Kueue has chosen it, or its leader is there.
+    """A topology domain that a role's pods must use, because Kueue assigned it or their leader runs there.
 
     Attributes
     ----------
     level : str
-        Node label, or level name as the user wrote it.
+        A node label key, or a level name as the user wrote it.
     domain : str
-        Value of that label; "" for the domain that `node` is in.
+        The label's value, or "" for the domain that contains `node`.
     count : int
-        How many of the role's pods go there, those of the lowest ranks to the first domain; 0 for all.
+        How many of the role's pods go there, or 0 for all. The lowest ranks go to the first domain.
     above : tuple of (str, str)
-        Labels of coarser levels and their values, which hold too: a rack's name may be unique only in its block.
+        Labels and values of coarser levels that must also match. A rack's name may be unique only within its block.
     """
 
     role: str
@@ -96,14 +97,14 @@ class AssignedDomain:
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """What a gang lacks of the minimum of a group that it shares with other gangs.
+    """A gang's dependence on other gangs to reach the minimum of a pod group that they share.
 
     Attributes
     ----------
     group, where : str
-        The group as `group_rules.key_of` says it, and as users call it.
+        The group's key from `group_rules.key_of`, and its display name.
     others : int
-        So many pods of other gangs have to start with it, or run.
+        The number of pods in other gangs that must be running or start at the same time.
     """
 
     group: str
@@ -113,43 +114,43 @@ class Share:
 
 @dataclass(frozen=True, slots=True)
 class ObservedGang:
-    """What is known of a gang now.
+    """The current state of a gang, as derived from its pods and owner.
 
     Attributes
     ----------
     owner : Owner
-        The object that the GangPlacement belongs to and goes with.
+        The object that owns the GangPlacement.
     gang : Gang or None
-        None while too little is known to say what it asks for, and where `problem` says why it can't be planned.
+        None while the gang's requests are unknown, or if there is a `problem`.
     members : tuple of Member
-        The pods that exist, by rank; at most one of each rank, the newest.
+        The existing pods in rank order. Only the newest pod of each rank is included.
     missing : int
-        Pods still to come before the gang may be planned.
+        The number of pods that must still be created before the gang can be planned.
     waiting_for : str
-        What is missing, in plain words: "3 of 8 pods", "claims of pod ml/w-0".
+        A description of what is missing, such as "3 of 8 pods" or "claims of pod ml/w-0".
     problem : str
-        A contradiction, naming object, field and remedy; "" for none.
+        A validation error that names the object, the field and the remedy, or "".
     within : tuple of AssignedDomain
-        Domains that are decided already: by Kueue's topology assignment, or by where the leader runs.
+        Domains already fixed by Kueue's topology assignment or by the leader's node.
     min_member : int
-        The owner's minimum, also while the gang is not known; 0 for all pods.
+        The owner's minimum, available even while `gang` is None. 0 means all pods.
     unbindable : bool
-        Whether all its pods are there, and those that wait could not start, whatever they got: kube-scheduler would not
-        bind them, or an earlier stage has to start first.
+        Whether all pods exist but could not start even with devices, because kube-scheduler would not bind them or an
+        earlier stage must start first.
     of_jobs : frozenset of str
-        Roles of several Jobs, each of which has its own affinity or spread by ``matchLabelKeys``.
+        Roles that span several Jobs, each with its own affinity or spread through ``matchLabelKeys``.
     share : Share or None
-        None for a gang that may start by itself.
+        None if the gang can start independently of other gangs.
     role_is_short : bool
-        Whether it waits for pods that a role lacks for its own minimum or its last segment: no other pod may take their room.
+        Whether a role lacks pods for its own minimum or its last segment. No other pod may take their capacity.
     unpublished : tuple of str
-        Its `problem` is only that no node publishes a device of these classes, so it waits for them.
+        DeviceClasses that the gang waits for. Its only `problem` is that no node publishes their devices.
     is_part : bool
-        Whether it stands for a larger gang, of which a ResourceQuota has kept pods or claims from being made.
+        Whether this is only part of a gang, because a ResourceQuota blocked the creation of pods or claims.
     error : ValueError or None
-        What `waiting_for` or `problem` was made from, if reading the gang raised; code goes by its type and fields.
+        The exception behind `waiting_for` or `problem`, if any. Code branches on its type and fields.
     held : Cause or None
-        What a hold of the life cycle has it wait for, in place of `waiting_for`.
+        The reason why a life cycle hold blocks the gang, used instead of `waiting_for`.
     """
 
     identity: Identity
@@ -172,29 +173,29 @@ class ObservedGang:
 
     @property
     def lone(self) -> bool:
-        """Return whether it is one pod of its own with one claim at most, whose plan is written without a record."""
+        """Return whether this is a standalone pod with at most one claim, whose plan is written without a GangPlacement."""
         pods = [member.pod for member in self.members]
         return self.identity.kind == "Pod" and len(pods) == 1 and len(pods[0].claims) <= 1
 
     @property
     def evicted(self) -> str:
-        """Return why a leader evicts it: a pod of it is marked so, and has not ended; "" for no eviction."""
+        """Return the reason why Muster is evicting an unfinished pod of this gang, or "" if there is no eviction."""
         return next(
             (member.pod.evicted for member in self.members if member.pod.evicted and not member.pod.finished), ""
         )
 
     @property
     def needed(self) -> int:
-        """Return how many pods have to run together, also while too few exist to know the gang."""
+        """Return the minimum number of pods that must run together, even while the gang is incomplete."""
         return self.gang.minimum if self.gang else self.min_member or len(self.members) + self.missing
 
     @property
     def complete(self) -> bool:
-        """Return whether the gang may be planned."""
+        """Return whether the gang can be planned: nothing is missing, no hold applies and it is valid."""
         return self.gang is not None and not (self.missing or self.waiting_for or self.held or self.problem)
 
     def with_progress(self, newer: Mapping[str, pods.Pod]) -> "ObservedGang":
-        """Return the gang with the `pods.STATUS` and `pods.PLACEMENT` of some of its pods, by UID."""
+        """Return a copy in which the members' status and placement fields are updated from `newer`, which is keyed by UID."""
 
         def renewed(member: Member) -> Member:
             fresh = {name: getattr(newer[member.pod.uid], name) for name in (*pods.STATUS, *pods.PLACEMENT)}

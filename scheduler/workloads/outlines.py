@@ -1,4 +1,4 @@
-"""What an owner object says about a gang, before the pods' requests are known."""
+"""Outlines describe the structure of a gang as its owner object defines it, before the pods' requests are read."""
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,28 +12,28 @@ from scheduler.objects import pods, tenants
 from scheduler.workloads import observed_gangs, watched_kinds, well_known
 
 Turn = tuple[int, bool, bool]
-"""Orders the pods of a group: the highest priority first, then those that lead others, then those that are protected."""
+"""The sort key for ranking a group's pods: higher priority first, then leaders, then non-preemptible pods."""
 
 MAX_COMPLETIONS = 2**31 - 1
-"""The limit of the API. Completions run one after the other, so the largest size of a gang does not bound them."""
+"""The API's limit on a Job's completions. They run sequentially, so the maximum gang size does not apply."""
 
 END_UPDATE = "delete the older ReplicaSet; strategy Recreate avoids this"
 """The remedy where a Deployment is updated before its gang has started."""
 
 
 class Objects:
-    """All that operators may read of the cluster besides the pods of a gang. This base class is an empty cluster."""
+    """The operators' read-only view of the cluster, apart from a gang's own pods. This base class is an empty cluster."""
 
     def get(self, kind: str, namespace: str, name: str) -> JsonObject | None:
         """Return an object of a `WatchedKind.kind`, a PriorityClass, or a Workload of Kueue; None if there is none."""
         return None
 
     def projected(self, kind: watched_kinds.WatchedKind[watched_kinds.Value], name: str) -> watched_kinds.Value | None:
-        """Return what the mirror keeps of a cluster-scoped object."""
+        """Return a cluster-scoped object in its cached form, as produced by `WatchedKind.read`, or None."""
         return None
 
     def labelled(self, kind: watched_kinds.WatchedKind[JsonObject], namespace: str, value: str) -> Sequence[JsonObject]:
-        """Return the objects whose `WatchedKind.label` has a value."""
+        """Return the objects of a kind in a namespace whose `WatchedKind.label` has the given value."""
         return ()
 
     def is_watched(self, kind: watched_kinds.WatchedKind[Any]) -> bool:
@@ -41,15 +41,14 @@ class Objects:
         return False
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
-        """Return the labels of a namespace."""
         return {}
 
     def after_admission(self, namespace: str, template: JsonObject) -> JsonObject:
-        """Return a pod template, or an object with some, as admission will make the pods; see `pod_defaults`."""
+        """Return a pod template, or an object containing templates, with admission defaults applied (see `pod_defaults`)."""
         return template
 
     def ordinals(self, namespace: str, name: str) -> range | None:
-        """Return the ordinals of the pods that a StatefulSet wants; None if StatefulSets can't be watched."""
+        """Return the pod ordinals that a StatefulSet should have, or None if StatefulSets cannot be watched."""
         return None
 
     def tiers(self) -> Collection[tuple[int, str]]:
@@ -61,11 +60,11 @@ class Objects:
         return False
 
     def has_quota(self, tenant: str) -> bool:
-        """Return whether the quotas name a tenant."""
+        """Return whether a quota is configured for a tenant."""
         return False
 
     def may_name(self, namespace: str, tenant: str) -> bool:
-        """Return whether the pods of a namespace may name a tenant that is not its own."""
+        """Return whether pods in a namespace are allowed to run under a tenant other than its default."""
         return True
 
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
@@ -81,7 +80,7 @@ class Objects:
         return ()
 
     def gangs_sharing(self, namespace: str, group: str) -> Sequence[Sequence[pods.Pod]]:
-        """Return the pods of a group by gang, if they are in several; `group` is a `group_rules.key_of`."""
+        """Return a pod group's pods, one list per gang, if it spans several gangs. `group` comes from `group_rules.key_of`."""
         return ()
 
     def admitted_pods(self, namespace: str, uid: str) -> int:
@@ -89,7 +88,7 @@ class Objects:
         return 0
 
     def has_standalone_pod(self, namespace: str, group: str) -> bool:
-        """Return whether Kueue counts a pod in a pod group that Muster places alone."""
+        """Return whether a Kueue pod group contains a pod that Muster places as a standalone pod."""
         return False
 
 
@@ -97,20 +96,20 @@ NOTHING = Objects()
 
 
 class NotYet(ValueError):
-    """Something has still to come before more can be said; the message names it: "claims of pod ml/w-0"."""
+    """A gang cannot be evaluated until something else exists. The message names it, as in "claims of pod ml/w-0"."""
 
 
 class MissingGroup(NotYet):
-    """The PodGroup that some pods name does not exist."""
+    """A PodGroup that the gang's pods reference does not exist yet."""
 
 
 class Unfilled(NotYet):
-    """The pods of a group that may still grow do not fill their last segment."""
+    """A group that can still grow has a pod count that is not yet a multiple of its segment size."""
 
 
 @dataclass(frozen=True, slots=True)
 class Neighbours:
-    """Some pods of a group that have to share a domain of a level; with `nested`, those of several of its tasks."""
+    """A named subgroup whose pods must share one domain at `level`. If `nested`, it spans several tasks."""
 
     name: str
     level: str
@@ -119,20 +118,20 @@ class Neighbours:
 
 @dataclass(frozen=True, slots=True)
 class IndexedPod:
-    """A pod with its index, in the numbers of its owner; None where the owner numbers no pods.
+    """A pod with the index that its owner gave it, or None if the owner does not index its pods.
 
     Attributes
     ----------
     among : range or None
-        The indices of which a pod without one takes any, where the other pods of its role have theirs.
+        The indexes that an unindexed pod may take in an otherwise indexed role.
     task : str
-        The part of its group that it is of, see `RoleOutline.task_minimums`; "" for none.
+        The pod's task or subgroup (see `RoleOutline.task_minimums`), or "".
     parted : bool
-        Whether that task may be a role of its own.
+        Whether that task may become a separate role.
     neighbours : Neighbours or None
-        Those with which its group wants it in one domain; they are a role of their own.
+        The subgroup with which the pod must share a domain. It becomes a separate role.
     turn : Turn
-        Pods with a smaller one get the first free ranks, and their roles come first.
+        A sort key. Pods with smaller keys get the first free ranks, and their roles come first.
     """
 
     index: int | None
@@ -146,51 +145,50 @@ class IndexedPod:
 
 @dataclass(frozen=True, slots=True)
 class RoleOutline:
-    """Pods of one template.
+    """Describes the pods of one template, as the owner object defines them.
 
     Attributes
     ----------
     role : str
-        "" where pods of different kinds may be among them: they are told apart by their ``muster.dev/role``, and else
-        by what they ask for.
+        The role's name, or "" for mixed pods, which are split by ``muster.dev/role`` or else by their requests.
     where : str
-        The object and field that speak of it, for messages.
+        The object and field that define the role, for messages.
     slots : Sequence of int
-        Indices that have to run now, ascending; their number is the role's count, their positions are the ranks within
-        the role.
+        The indexes that must run now, ascending. Their count is the role's size, and their positions are the ranks
+        within the role.
     numbered : bool
-        Whether pods have an index of these slots. Pods without take the slots in the order of their names.
+        Whether pods carry these indexes. Otherwise they fill the slots in name order.
     full : int
-        The number of slots before any finished.
+        The number of slots before any pod finished.
     numbers : Sequence of int
-        The rank within the role of each slot's pod, which it keeps when others finish; () for the position of the slot.
+        Each slot's stable rank within the role, unaffected by finished pods. () means the slot's position.
     span : int
-        How many ranks the role may ever use; 0 for `full`.
+        The number of ranks that the role can ever use. 0 means `full`.
     template : Mapping
-        The pod template, whose annotations count until there is a pod.
+        The pod template. Its annotations apply until a pod exists.
     segment, spread
-        What the owner's own fields ask for.
+        The segment and spread constraints from the owner's spec.
     required : str
-        Level that the owner's own fields ask these pods to share.
+        The level at which the owner's spec requires these pods to share a domain.
     together : str
-        Parts that name the same here share one domain of their `required` level, whatever their templates ask for.
+        Roles with the same value share one domain at their `required` level, overriding their templates.
     followers : Followers or None
-        Pods that the owner makes when those of this role have nodes.
+        Pods that the owner creates once this role's pods are bound.
     followed_by : RoleOutline or None
-        Their part, where they ask for something else than the pods of this one.
+        The followers' outline, if their requests differ from this role's.
     slice_size : int
-        What a Kueue slice has when no size is written; 0 for no such rule.
+        The default size of a Kueue slice, or 0 if there is no default.
     least : int
-        So many of these pods have to start with the gang, and the others where there is room; 0 where the owner says it for
-        the whole gang only.
+        How many of these pods must start with the gang. The rest start as capacity allows. 0 if only the gang has a
+        minimum.
     optional : bool
-        The gang may start without any of these pods, if it is one of the `GangOutline.spare_parts`.
+        The gang may start without this role, within the limit of `GangOutline.spare_parts`.
     task_minimums : Mapping
-        So many pods of each task have to start with the gang; only where `role` is "".
+        How many pods of each task must start with the gang. Only used if `role` is "".
     optional_tasks : frozenset of str
-        Those of the tasks without which the gang may start. Each joins with its minimum, or not at all.
+        Tasks that the gang may start without. Each joins with its full minimum or not at all.
     grows : bool
-        Nothing says how many pods there will be.
+        The final number of pods is unknown.
     """
 
     role: str
@@ -222,42 +220,42 @@ class RoleOutline:
 
     @property
     def claims(self) -> bool:
-        """Return whether its pods have devices, also those that have finished and ask for nothing any more."""
+        """Return whether the role's template or any of its pods, even a finished pod, requests devices."""
         return any(seat.pod.has_devices for seat in self.seated) or has_devices(self.template)
 
 
 @dataclass(frozen=True, slots=True)
 class GangOutline:
-    """A gang without requests.
+    """Describes a gang's roles and constraints as its owner defines them, without the pods' resource requests.
 
     Attributes
     ----------
     where : str
-        The owner object, for messages.
+        The owner's display name, for messages.
     item : Mapping
-        The owner object; empty where there is none.
+        The owner object, or an empty mapping.
     required : str
-        Level that the owner's own fields ask all pods to share.
+        The level at which the owner's spec requires all pods to share a domain.
     min_member : int
-        As the owner's own fields have it; 0 for all.
+        The minimum from the owner's spec. 0 means all pods.
     priority : int or None
-        Where the owner's own fields say it.
+        The priority from the owner's spec, if any.
     apart : Apart or None
-        Other gangs beside which the owner's own fields forbid it to be.
+        Other gangs with which this gang must not share a domain.
     suspended : bool
-        The owner keeps its pods from existing.
+        The owner is suspended and creates no pods.
     roles_apart : tuple of RolesApart
-        What the anti-affinity will say that the owner's webhook writes into the pods, and that their templates lack.
+        Anti-affinity between roles that the templates lack and the owner's webhook will add.
     in_all_stages : int
-        Pods of this stage and all others of its owner, before any finished; 0 where the owner has no stages.
+        The initial pod count across all the owner's stages, or 0 if it has no stages.
     spare_parts : int
-        So many optional parts may be left out where room is short.
+        How many optional roles may be omitted if capacity is short.
     ranked_with : str
-        Name of the stage with whose pods these count their ranks; "" for none.
+        The name of the stage with which this one shares a rank sequence, or "".
     lacks : str
-        Which tasks are below their minimums, if the gang waits for that; else "".
+        Describes the tasks below their minimums that the gang waits for, or "".
     movable : bool
-        False where the owner's work would end with its pods.
+        False if evicting the pods would end the owner's job.
     """
 
     identity: observed_gangs.Identity
@@ -280,18 +278,12 @@ class GangOutline:
 
     @property
     def full(self) -> int:
-        """Return the number of pods before any finished."""
+        """Return the gang's full pod count, including pods that have since finished."""
         return sum(part.full for part in self.parts)
 
 
 def required(objects: Objects, kind: str, namespace: str, name: str) -> JsonObject:
-    """Return an object.
-
-    Raises
-    ------
-    NotYet
-        It has not been seen.
-    """
+    """Return a cached object, or raise `NotYet` (`MissingGroup` for pod groups) if it is not in the cache."""
     item = objects.get(kind, namespace, name)
     if item is None:
         raise (MissingGroup if kind.endswith(well_known.POD_GROUP) else NotYet)(
@@ -301,7 +293,7 @@ def required(objects: Objects, kind: str, namespace: str, name: str) -> JsonObje
 
 
 def owner_of(item: JsonObject, api_version: str, kind: str) -> pods.Owner:
-    """Return the reference by which others are owned by an object; lists leave apiVersion and kind out."""
+    """Build an owner reference to an object. The API version and kind are passed in because list items omit them."""
     metadata = item["metadata"]
     return pods.Owner(item.get("apiVersion") or api_version, kind, metadata["name"], metadata.get("uid", ""))
 
@@ -317,7 +309,10 @@ def labels(item: JsonObject) -> Mapping[str, str]:
 
 
 def asks_alike(later: JsonObject, first: JsonObject) -> bool:
-    """Return whether pods of one template ask for the devices that those of another ask for, and for no less besides."""
+    """Return whether template `later` has the same devices and node constraints as `first`, and no less CPU or memory.
+
+    Templates that reference a shared claim never match.
+    """
     pod, other = _pod_of(later), _pod_of(first)
     devices, same = ([(ref.template, ref.claim) for ref in each.claims] for each in (pod, other))
     shared = any(claim for _, claim in devices)
@@ -331,7 +326,7 @@ def same_nodes(template: JsonObject, other: JsonObject) -> bool:
 
 
 def has_devices(template: JsonObject) -> bool:
-    """Return whether the pods of a template have claims, or ask a device plugin for accelerators."""
+    """Return whether a pod template has claims or requests device-plugin accelerators."""
     spec = template.get("spec") or {}
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     amounts = ((each.get("resources") or {}).get(part) or {} for each in containers for part in ("limits", "requests"))
@@ -340,7 +335,7 @@ def has_devices(template: JsonObject) -> bool:
 
 
 def gets_claims(template: JsonObject, claimed: Container[str]) -> bool:
-    """Return whether the pods of a template have claims once the webhook has seen them."""
+    """Return whether a pod template has claims, or requests an extended resource that is in `claimed`."""
     spec = template.get("spec") or {}
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     amounts = (
@@ -354,12 +349,12 @@ def _pod_of(template: JsonObject) -> pods.Pod:
 
 
 def topology(spec: JsonObject, where: str) -> str:
-    """Return the level that a PodGroup, or the ``scheduling`` of a Job, wants its pods to share; "" for none.
+    """Return the topology key in the ``schedulingConstraints`` of a PodGroup or a Job's ``scheduling``, or "".
 
     Raises
     ------
     BadInput
-        There are several; Kubernetes 1.37 takes one.
+        There are several keys. Kubernetes 1.37 accepts only one.
     """
     listed = (spec.get("schedulingConstraints") or {}).get("topology") or ()
     if len(listed) > 1:
@@ -370,18 +365,18 @@ def topology(spec: JsonObject, where: str) -> str:
 
 
 def gang_rule(item: JsonObject) -> JsonObject:
-    """Return the gang rule of a PodGroup, or of a group of these; empty for policy ``basic``."""
+    """Return ``spec.schedulingPolicy.gang`` of a PodGroup or CompositePodGroup, or {} for the ``basic`` policy."""
     rule: JsonObject = ((item.get("spec") or {}).get("schedulingPolicy") or {}).get("gang") or {}
     return rule
 
 
 def amount(value: object, default: int, where: str, name: str, most: int = MAX_PODS) -> int:
-    """Return a number of pods.
+    """Validate a pod count from a spec field, returning `default` if it is unset.
 
     Raises
     ------
     BadInput
-        It is no whole number, negative, or above the limit.
+        The value is not an integer from 0 to `most`. The error names the object `where` and the field `name`.
     """
     if value is None:
         return default
@@ -392,12 +387,12 @@ def amount(value: object, default: int, where: str, name: str, most: int = MAX_P
 
 
 def written(text: str | None, where: str, key: str, least: int = 1, most: int = MAX_PODS) -> int | None:
-    """Return the number that a label or annotation holds; None where it is not there.
+    """Parse a label or annotation value as an integer, returning None if it is unset.
 
     Raises
     ------
     BadInput
-        The text is no number from `least` on, or above the limit.
+        The text is not an integer from `least` to `most`.
     """
     if text is None:
         return None
@@ -411,9 +406,10 @@ def written(text: str | None, where: str, key: str, least: int = 1, most: int = 
 
 
 def index(pod: pods.Pod, key: str) -> int | None:
-    """Return the index that a controller has set on a pod; None where there is none.
+    """Return the index in a pod's label or annotation `key`, or None if it has neither.
 
-    Where label and annotation differ, that counts which the controller reads: for a Job it is the annotation.
+    If both exist, the one that the controller reads wins: the annotation for a Job's completion index, otherwise the
+    label.
     """
     annotated = key in pod.annotations and (key == well_known.COMPLETION_INDEX or key not in pod.labels)
     source, values = ("annotations", pod.annotations) if annotated else ("labels", pod.labels)
@@ -422,29 +418,30 @@ def index(pod: pods.Pod, key: str) -> int | None:
 
 
 def has_succeeded(pod: pods.Pod) -> bool:
-    """Return whether a pod has done its work, so that no other one comes in its place.
+    """Return whether a pod completed its work and will not be replaced.
 
-    One that is being deleted has not: kubelets call it Succeeded too if its containers heed the signal and exit with 0. What
-    a Job counts all the same, its status says before the pod is gone. Nor has a pod of a service: it exits in that way when
-    its node shuts down, and a ReplicaSet leaves it beside its replacement.
+    A terminating pod does not count, because it is also Succeeded if its containers exit with 0 on SIGTERM. If a Job
+    does count it, the Job's status shows that before the pod is gone. ReplicaSet and StatefulSet pods never count: they
+    exit that way on node shutdown, and may remain next to their replacement.
     """
     return pod.phase == "Succeeded" and not pod.deleting and pod.owner.kind not in well_known.REPLACING
 
 
 def latest(members: Iterable[pods.Pod]) -> pods.Pod | None:
-    """Return the newest pod of a gang that has started: where its pods differ, a new template is being rolled out.
+    """Return the newest pod if any of the pods was ungated by a plan, else None.
 
-    None for a gang that has not started: its pods have to agree.
+    In a started gang, differences between pods mean a rollout, and the newest pod wins. Before the start, the pods must
+    agree.
     """
     listed = list(members)
     return max(listed, key=lambda pod: (pod.created, pod.uid)) if any(pod.released for pod in listed) else None
 
 
 def remedy(members: Iterable[pods.Pod], usual: str) -> str:
-    """Return what to do where pods of a gang that has not started differ.
+    """Return advice for an unstarted gang whose pods disagree: `usual`, unless a rollout is stuck.
 
-    A Deployment keeps the pods of the older template until the new ones run, and a StatefulSet replaces one pod and waits
-    until that is ready: no owner would make them alike.
+    A Deployment keeps its old pods until the new ones run, and a StatefulSet waits for each replaced pod to be ready,
+    so the user must delete the old ones.
     """
     listed = list(members)
     if updated_deployment(listed):
@@ -453,7 +450,7 @@ def remedy(members: Iterable[pods.Pod], usual: str) -> str:
 
 
 def updated_deployment(members: Iterable[pods.Pod]) -> str:
-    """Return a Deployment that has pods of several templates among these, as ``namespace/name``; "" for none."""
+    """Return ``namespace/name`` of a Deployment that has pods from several template revisions in `members`, or ""."""
     hashes: dict[str, str] = {}
     for pod in members:
         own = pod.labels.get(well_known.TEMPLATE_HASH)
@@ -465,5 +462,5 @@ def updated_deployment(members: Iterable[pods.Pod]) -> str:
 
 
 def tenant(objects: Objects, namespace: str, pod: str = "", owner: str = "") -> str:
-    """Return the tenant of a pod in a namespace; `pod` and `owner` are those that it and its owner name."""
+    """Resolve a pod's tenant in a namespace. `pod` and `owner` are the tenant labels of the pod and of its owner."""
     return tenants.of(namespace, objects.namespace_labels(namespace), pod, owner, objects.may_name)

@@ -1,4 +1,4 @@
-"""A placement in the terms of the API: which claim of which pod gets which devices."""
+"""Plans express a placement in API terms: the node of each pod, and the devices of each of its claims."""
 
 from dataclasses import dataclass, field
 
@@ -17,9 +17,11 @@ class PlannedClaim:
 
 @dataclass(frozen=True, slots=True)
 class PlannedPod:
-    """One member with its node; one that is not `pinned` there is led by its claim alone.
+    """One pod in a plan, with its node and claims.
 
-    `group_terms` is the value for `names.PLANNED_GROUP`, "" for none. The record does not have it.
+    Unless it is `pinned`, only its claim's allocation ties it to the node.
+
+    `group_terms` is the value of the `names.PLANNED_GROUP` annotation, or "". It is not stored in the GangPlacement.
     """
 
     rank: int
@@ -34,20 +36,20 @@ class PlannedPod:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A whole gang on exact devices, ready to be written.
+    """The exact nodes and devices for all pods of a gang, ready to be written to the API.
 
     Attributes
     ----------
     decision : int
-        The machine's number of this start.
+        The decision machine's sequence number for this start.
     domain, level : str
-        The tightest domain that holds all members, and its level.
+        The smallest domain that contains all members, and its level.
     terms : tuple of (str, int)
-        Score terms in the order in which they count.
+        The score terms, in order of precedence.
     runners_up : tuple of str
-        The next best domains, one sentence each.
+        The next best domains, described in one sentence each.
     policy : str
-        Name of the scoring policy that chose the place.
+        The name of the scoring policy that chose the placement.
     """
 
     identity: observed_gangs.Identity

@@ -1,7 +1,7 @@
-"""PodGroups of Kubernetes of which kube-scheduler binds no pod: too few of them live, or one has a gate.
+"""Detects native PodGroups for which kube-scheduler would bind no pod, because too few pods are active or one is gated.
 
-It does not count pods that have ended. The last pods of a Job that asks for a gang can't be replaced for that reason, unless
-the minimum is lowered.
+kube-scheduler does not count finished pods. The last pods of a Job with a gang policy therefore cannot be replaced
+unless its minimum is lowered.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,14 +12,14 @@ from scheduler.workloads.groups import group_rules
 
 
 def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
-    """Say which group lacks living pods; "" where each has enough.
+    """Return a message if a waiting pod's PodGroup has fewer unfinished pods than its ``minCount``, else "".
 
     Parameters
     ----------
     waiting : iterable of Pod
-        Pods that are to be bound.
+        The pods that need to be bound.
     members : sequence of Pod
-        All pods of their gang, these too.
+        All pods of their gang, including the waiting pods.
     """
     groups = sorted({(pod.namespace, pod.group) for pod in waiting if pod.group})
     living = [(pod.namespace, pod.group) for pod in members if not pod.finished] if groups else []
@@ -35,9 +35,10 @@ def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: o
 
 
 def gated(waiting: Iterable[pods.Pod], others: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
-    """Return those of other pods whose gates keep kube-scheduler from pods that are to be bound.
+    """Return the gated pods in `others` that keep kube-scheduler from binding the `waiting` pods.
 
-    Its queue has one entry for all pods below a topmost group, whatever the policies are. One gate holds that entry back.
+    kube-scheduler queues all pods under one root group as a single entry, regardless of policies, and any gate blocks
+    that entry.
     """
     tops = {group_rules.top(pod, objects) for pod in waiting if pod.group}
     held = (pod for pod in others if pod.group and pod.gates and not (pod.gone or pod.deleting)) if tops else ()

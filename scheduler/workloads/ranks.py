@@ -1,17 +1,15 @@
-"""Which pod has which rank.
+"""Assigns ranks to the pods of a gang.
 
-The first that applies to a pod counts: ``muster.dev/rank``; the index that its owner gave it; for pods without an index,
-the rank that it was placed with; else the free ranks in the order of names, where w-2 comes before w-10. In a PodGroup,
-more important pods and those that lead it come first. So the pod that comes in the place of a lost one gets its rank, and
-no other pod moves.
+A pod's rank comes from the first rule that applies: ``muster.dev/rank``, the index from its owner, the rank that it was
+placed with, or the next free rank in natural name order (w-2 before w-10). In a PodGroup, higher-priority pods and
+leaders come first. A replacement therefore gets the rank of the lost pod, and no other pod moves.
 
-Of several pods with one rank, one that has its place and stays counts: the Job controller deletes a duplicate that has no
-node. Otherwise the newest counts, and one that is being deleted gives way to any other: controllers make the next pod
-before the last one is gone. Two living pods on which the user wrote the same rank are refused. An index that no longer
-has to run (a Job scaled down) gives its pod no rank. Gaps are ranks whose pod has still to come, and ranks of pods that
-have succeeded: no other pod gets those.
+If several pods have the same rank, a placed pod that is not terminating wins, because the Job controller deletes
+unbound duplicates. Otherwise the newest wins, and a terminating pod loses to any other, because controllers create
+replacements early. Two active pods with the same user-set rank are an error. A pod whose index is no longer needed, as
+in a scaled-down Job, gets no rank. The ranks of missing and succeeded pods stay unused.
 
-A pod that runs has read its rank, and keeps it where a role before its own grows or shrinks (`kept`).
+A running pod has already read its rank, so it keeps it when an earlier role grows or shrinks (`kept`).
 """
 
 import itertools
@@ -36,21 +34,21 @@ def seated(
     first: int,
     numbers: Sequence[int] = (),
 ) -> dict[int, pods.Pod]:
-    """Seat the pods of a role; the answer is by position in the role, from 0 on.
+    """Assign a role's unfinished pods to positions in the role, and return them keyed by zero-based position.
 
     Parameters
     ----------
     slots : Sequence of int
-        The role's indices, ascending.
+        The role's indexes, ascending.
     first : int
-        Rank of the role's first pod in the gang, by which ``muster.dev/rank`` is counted.
+        The gang-wide rank of the role's first pod. ``muster.dev/rank`` is gang-wide.
     numbers : Sequence of int
-        Rank within the role by position; () for the position itself.
+        The rank within the role for each position. () means the position itself.
 
     Raises
     ------
     BadInput
-        A rank that the user wrote is none of the role's, or is written twice.
+        A user-set rank is outside the role's range or is duplicated.
     """
     living = [seat for seat in members if not seat.pod.gone]
     places = {first + number: position for position, number in enumerate(numbers or range(len(slots)))}
@@ -69,7 +67,7 @@ def seated(
 
 
 def numbers_left(members: Iterable[pods.Pod], count: int) -> tuple[int, ...]:
-    """Return the lowest ranks for so many pods of a role without indices, without those of pods that have succeeded."""
+    """Return the lowest `count` ranks that no succeeded pod has used, for a role whose pods have no indexes."""
     done = {_planned(pod.annotations) for pod in members if outlines.has_succeeded(pod)}
     return tuple(itertools.islice((number for number in itertools.count() if number not in done), max(0, count)))
 
@@ -77,10 +75,10 @@ def numbers_left(members: Iterable[pods.Pod], count: int) -> tuple[int, ...]:
 def as_released(
     role: Sequence[pods.Pod], gang: Sequence[pods.Pod], due: Sequence[int], every: Iterable[int]
 ) -> Sequence[int]:
-    """Return the ranks by which the pods of a role are seated: those that are `due` to it, of `every` rank of its gang.
+    """Return the ranks to use for a role's pods: normally its nominal ranks `due`, out of the gang's ranks `every`.
 
-    Once another role has grown or shrunk, these would part the segments that run. The ranks then count that its pods were
-    released with, and new pods get the free ones.
+    After another role has grown or shrunk, the nominal ranks would split running segments. The ranks that the pods were
+    ungated with are then used instead, and new pods get free ranks.
     """
     own, taken = ({_planned(pod.annotations) for pod in some if pod.released} - {-1} for some in (role, gang))
     if own == taken.intersection(due):
@@ -91,10 +89,10 @@ def as_released(
 
 
 def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.ObservedGang]:
-    """Return stages that count their ranks together, with those that their pods were released with.
+    """Renumber stages that share a rank sequence, so that ungated pods keep the ranks that they were ungated with.
 
-    A new pod whose rank another one has gets the rank that this one would have, and so on. So it is free, it does not depend
-    on which other new pods exist, and a replacement finds the rank of the pod that was lost.
+    If a new pod's rank is taken, it gets the nominal rank of the pod that holds it, and so on. The result is unused,
+    does not depend on other new pods, and gives a replacement the rank of the lost pod.
     """
     members = [member for stage in stages for member in stage.members]
     had = {member.pod.uid: _planned(member.pod.annotations) for member in members if member.pod.released}
@@ -114,13 +112,13 @@ def kept(stages: Sequence[observed_gangs.ObservedGang]) -> list[observed_gangs.O
 
 
 def precedence(pod: pods.Pod) -> Order:
-    """Order pods with one rank: the last is the one that counts."""
+    """Return the sort key among pods with the same rank. The largest wins: not terminating, then placed, then newest."""
     stays = (pod.released or bool(pod.node)) and not (pod.deleting or pod.evicted)
     return not pod.deleting, stays, pod.created, pod.uid
 
 
 def node_of_leader(members: Iterable[outlines.IndexedPod], index: int) -> str:
-    """Return the node of the pod that has an index now, not of one before it that still ends; "" for none."""
+    """Return the node of the pod that currently has `index`, preferring a replacement over a terminating pod, or ""."""
     leaders = [seat.pod for seat in members if seat.index == index and not seat.pod.finished]
     return max(leaders, key=precedence).node if leaders else ""
 
@@ -130,7 +128,7 @@ def _precedence(seat: outlines.IndexedPod) -> Order:
 
 
 def written_rank(pod: pods.Pod) -> int | None:
-    """Return the rank that the user wrote on a pod."""
+    """Return the rank in a pod's user-set ``muster.dev/rank`` annotation, or None."""
     return outlines.written(pod.annotations.get(names.RANK), f"pod {pod.key}", f"metadata.annotations[{names.RANK}]", 0)
 
 
@@ -165,9 +163,9 @@ def _refused(pod: pods.Pod, problem: str, remedy: str) -> bad_input.BadInput:
 def _filled(
     chosen: dict[int, pods.Pod], rest: Sequence[outlines.IndexedPod], places: Mapping[int, int]
 ) -> dict[int, pods.Pod]:
-    """Seat pods without an index of their own: where they were placed before, else in order.
+    """Add unindexed pods to `chosen`: at their previously planned rank if it is free, otherwise at the free ranks in order.
 
-    Those that are being deleted come last: they keep a rank only while no other pod wants it.
+    Terminating pods come last, so they keep a rank only if no other pod needs it.
     """
     for deleting in (False, True):
         waiting = []
@@ -178,24 +176,24 @@ def _filled(
             else:
                 waiting.append(seat.pod)
         free = [position for position in sorted(places.values()) if position not in chosen]
-        if len(waiting) > len(free):  # the owner is scaled down, and deletes those first that have no node
+        if len(waiting) > len(free):  # the owner is scaling down, and deletes unbound pods first
             waiting.sort(key=lambda pod: not (pod.released or pod.node))
         chosen.update(zip(free, waiting, strict=False))
     return chosen
 
 
 def _in_order(seat: outlines.IndexedPod) -> tuple[outlines.Turn, int, list[str | int], str]:
-    """Order pods by their turn, then by index, then by name; owners that write no index put it there."""
+    """Return the sort key for ranking a pod: `turn`, then index, then natural name order, since names often hold an index."""
     return seat.turn, -1 if seat.index is None else seat.index, by_numbers(seat.pod.name), seat.pod.name
 
 
 def by_numbers(name: str) -> list[str | int]:
-    """Order names so that w-2 comes before w-10."""
-    parts = _NUMBER.split(name)  # every second is a number
+    """Return a natural sort key for a name, so that w-2 comes before w-10."""
+    parts = _NUMBER.split(name)  # odd positions hold the numbers
     return [int(part) if place % 2 else part for place, part in enumerate(parts)]
 
 
 def _planned(annotations: Mapping[str, str]) -> int:
-    """Return the rank that the pod was placed with, -1 for none and for what users may have written there."""
+    """Return the rank in the planned-rank annotation, or -1 if it is missing or malformed."""
     text = annotations.get(names.PLANNED_RANK, "")
     return int(text) if text.isascii() and text.isdigit() and len(text) < 19 else -1

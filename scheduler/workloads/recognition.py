@@ -1,10 +1,10 @@
-"""Pods and the objects that made them become observed gangs.
+"""Derives `ObservedGang` values from pods and their owner objects.
 
-`recognize` is the way in: pods are gathered by `identities.of`, and what shares an identity is one gang, or several where its
-owner starts it in stages. Everything is decided anew from what exists; nothing is remembered. A gang is planned when all
-its pods exist, also where a smaller number may start: then controllers are still making the rest.
+The entry point is `recognize`. Pods with the same identity (`identities.of`) form one gang, or several if their owner
+starts them in stages. Recognition is stateless and uses only the objects that currently exist.
 
-``min-member`` does not change what is waited for: it only lets a gang start with fewer pods where room is short.
+A gang is planned only when all its pods exist, even if it may start with fewer, because controllers are still creating
+the rest. ``min-member`` only lets a gang start with fewer pods when capacity is short.
 """
 
 import itertools
@@ -31,7 +31,7 @@ from scheduler.workloads import (
 from scheduler.workloads.groups import group_rules, shared_groups
 
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
-"""Says what a pod asks for; raises `NotYet` while its claims are not there, ValueError for what can't be read."""
+"""Computes a pod's request. It raises `NotYet` while the pod's claims are missing, and ValueError if they are invalid."""
 
 
 NOTHING_LEFT = "nothing: all pods have finished"
@@ -45,24 +45,26 @@ def recognize(
     foresee: follower_templates.Foresee | None = None,
     hopeless: roles.Hopeless | None = None,
 ) -> tuple[observed_gangs.ObservedGang, ...]:
-    """Recognise what the pods of one identity are.
+    """Derive the gang, or one gang per startup stage, from the pods that share an identity.
 
     Parameters
     ----------
     identity : Identity
-        What `identities.of` says of the pods.
+        The result of `identities.of` for the pods.
     members : sequence of Pod
-        All pods of that identity, finished and deleted ones too, in any order.
+        All pods with that identity, including finished and terminating pods, in any order.
     foresee : callable, optional
-        Without it no room is kept for followers of another template than their leader's.
+        Predicts requests from templates. Without it, no capacity is reserved for followers that have their own
+        template.
     hopeless : callable, optional
-        Without it a gang that needs only some of its groups counts on the smallest, also where they can never fit.
+        Detects groups that can never fit. Without it, a gang that needs only some of its groups always requires the
+        smallest.
 
     Returns
     -------
     tuple of ObservedGang
-        One for each stage, the first under `identities.base`; never empty. A stage with neither problem nor anything that it
-        waits for may be planned (`ObservedGang.complete`).
+        At least one stage, the first named by `identities.base`. Errors are reported in the stages, and a stage can be
+        planned if it is `ObservedGang.complete`.
     """
     identity = identities.base(identity)
     ordered = sorted(members, key=lambda pod: (pod.name, pod.uid))
@@ -93,16 +95,16 @@ def recognize(
 def expected(
     identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
 ) -> tuple[observed_gangs.ObservedGang, ...]:
-    """Return the gangs that an owner with templates will have, also while it is suspended.
+    """Predict an owner's gangs from its pod templates, even while it is suspended.
 
-    They equal those of the pods, when these have come as their templates are: so devices that were reserved for a
-    Workload of Kueue are found again. `request_of` is asked for pods made from the templates, which have no UID. Priorities
-    are those that `objects` writes into the templates.
+    The result equals the gangs of the real pods if these match their templates, so the pods find the devices reserved
+    for their Kueue Workload. `request_of` is called with template pods, which have no UID. Priorities come from the
+    templates as `objects` returns them.
 
     Raises
     ------
     ValueError
-        The owner is not there (`NotYet`), contradicts itself, or has no templates.
+        The owner is missing (`NotYet`), is invalid or has no templates.
     """
     return tuple(stage for stage, _ in with_templates(identity, objects, request_of))
 
@@ -110,7 +112,7 @@ def expected(
 def with_templates(
     identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
 ) -> Iterator[tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]]]:
-    """Yield the gangs of `expected`, each with a pod for each of its roles."""
+    """Predict an owner's gangs from its templates, and yield each with a template pod for every role."""
     for outline in _outlined(identities.base(identity), (), objects):
         several = [roles.expected(part, outline.identity, request_of) for part in outline.parts if part.slots]
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
@@ -134,14 +136,14 @@ def _outlined(
 def _with_kept_ranks(
     stages: Sequence[outlines.GangOutline], seen: Sequence[observed_gangs.ObservedGang]
 ) -> list[observed_gangs.ObservedGang]:
-    """Return the stages with the ranks that their running pods have; those that count together follow each other."""
+    """Renumber the stages so that running pods keep their ranks. Stages that share a rank sequence must be adjacent."""
     pairs = zip(stages, seen, strict=True)
     together = itertools.groupby(pairs, key=lambda pair: pair[0].ranked_with or pair[0].identity.name)
     return [stage for _, run in together for stage in ranks.kept([stage for _, stage in run])]
 
 
 def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
-    """Return the pods that live, of all stages, while their ranks are not known: they still hold devices."""
+    """Return the unfinished pods as members with provisional ranks. They may hold devices while real ranks are unknown."""
     living = [member for member in members if not member.gone]
     return tuple(observed_gangs.Member(rank, "", rank, member) for rank, member in enumerate(living))
 
@@ -154,9 +156,9 @@ def _workload(
     foresee: follower_templates.Foresee | None,
     hopeless: roles.Hopeless | None,
 ) -> observed_gangs.ObservedGang:
-    """Recognise one stage; a fault in it is reported with it and does not affect the others.
+    """Derive the `ObservedGang` of one stage. Errors are reported in the result, so they do not affect other stages.
 
-    `everyone` are the pods of all stages: a PodGroup may span these.
+    `everyone` lists the pods of all stages, because a PodGroup may span them.
     """
     outline = roles.without_refused(outline, request_of)
     seated = [seat.pod for part in outline.parts for seat in part.seated]
@@ -182,7 +184,7 @@ def _workload(
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
         if waits and lacks and not operators.of(outline.identity).uniform and any(map(outlines.has_succeeded, seated)):
-            waits = lacks  # nobody makes those again that are missing
+            waits = lacks  # the missing pods succeeded and will not be recreated
         lacks = "" if waits else lacks
         return replace(
             bare,
@@ -200,7 +202,7 @@ def _workload(
         if held and any(
             pod.nodes != held[0].nodes for pod in seated if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
         ):
-            # They differ only while Kueue writes their hosts into them, one by one.
+            # The pods differ only temporarily, while Kueue adds their node selectors one by one.
             return replace(bare, waiting_for=_gate_of(held[0]))
         return _failed(bare, problem)
     except ValueError as problem:
@@ -209,14 +211,14 @@ def _workload(
 
 
 def _paths(error: ValueError) -> list[str]:
-    """Return the objects, or the fields in them, that an error names."""
+    """Return the object or field paths that an error refers to."""
     if isinstance(error, annotations.Contradiction):
         return [fault.file for fault in error.faults]
     return [error.where] if isinstance(error, needs.RequestError) else []
 
 
 def _failed(bare: observed_gangs.ObservedGang, error: ValueError) -> observed_gangs.ObservedGang:
-    """Return a gang that can't be read, or not yet."""
+    """Record an error on a gang: as `waiting_for` if it is `NotYet`, and otherwise as `problem`."""
     error = error.with_traceback(None)  # its frames would keep every pod of the gang in memory
     if isinstance(error, outlines.NotYet):
         return replace(bare, waiting_for=str(error), error=error)
@@ -226,7 +228,7 @@ def _failed(bare: observed_gangs.ObservedGang, error: ValueError) -> observed_ga
 def _of_roles(
     within: Sequence[observed_gangs.AssignedDomain], gang_roles: Sequence[roles.Role]
 ) -> Iterator[observed_gangs.AssignedDomain]:
-    """Yield the domains chosen for the pods of a template once for each role that they make."""
+    """Yield a copy of each assigned domain for every role into which its template's pods were split."""
     for domain in within:
         yield from (replace(domain, role=role.name) for role in gang_roles if role.part.role == domain.role)
 
@@ -243,7 +245,7 @@ def _members(gang_roles: Sequence[roles.Role]) -> Iterator[observed_gangs.Member
 def _waiting(
     outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], size: int, present: int, short: Sequence[str]
 ) -> Iterator[str]:
-    """Yield what the gang waits for; `short` is what its roles lack for their own minimums."""
+    """Yield a description of each thing that a gang waits for. `short` describes roles below their own minimums."""
     if present < size:
         yield (outline.lacks or f"{size - present} of {reasons.counted(size, 'pod')}") + _in_turn(outline, gang_roles)
     for role in gang_roles:
@@ -259,10 +261,10 @@ def _waiting(
 
 
 def _in_turn(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> str:
-    """Say which StatefulSet may wait for its only pod without a node before it makes the next; "" for none."""
+    """Return a message suffix if a StatefulSet may be waiting for its one unbound pod before creating the next, else ""."""
     members = [pod for role in gang_roles for pod in role.seats.values()]
     waiting = [pod for pod in members if pod.owner.kind == "StatefulSet" and not pod.node]
-    if len(waiting) != 1 or operators.of(outline.identity).has_templates:  # their sets create all pods at once
+    if len(waiting) != 1 or operators.of(outline.identity).has_templates:  # these create all pods at once
         return ""
     [pod] = waiting
     rule = f"creates the next one when {pod.name} is ready, unless its podManagementPolicy is Parallel"
@@ -270,10 +272,10 @@ def _in_turn(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) ->
 
 
 def _gates(gang_roles: Sequence[roles.Role]) -> Iterator[str]:
-    """Yield the gate with which another controller holds a pod: devices that it got now would stand idle.
+    """Yield a message for the first pod that has another controller's scheduling gate. Its devices would sit idle.
 
-    Kueue takes its topology gate away when it writes a host into the pod. Which pod gets which of the assigned hosts is
-    known only then: Kueue goes by the ranks where it can read them, and else by no order.
+    Kueue removes its topology gate when it adds a host selector to the pod. Only then is the pod's host certain,
+    because Kueue assigns hosts in arbitrary order if it cannot read ranks.
     """
     for role in gang_roles:
         for pod in role.seats.values():
@@ -287,10 +289,10 @@ def _gate_of(pod: pods.Pod) -> str:
 
 
 def foreign_gate(pod: pods.Pod) -> str:
-    """Return a gate that another controller has to take away, "" for none."""
+    """Return the pod's first scheduling gate that is not Muster's, or ""."""
     return next((gate for gate in pod.gates if gate != names.GATE), "")
 
 
 def strange_gate(pod: pods.Pod) -> str:
-    """Return a gate with which another controller may hold a pod for long, "" for none: Kueue's topology gate goes soon."""
+    """Return the pod's first scheduling gate other than Muster's and Kueue's short-lived topology gate, or ""."""
     return next((gate for gate in pod.gates if gate not in (names.GATE, well_known.KUEUE_TOPOLOGY_GATE)), "")

@@ -1,6 +1,6 @@
-"""Owners that were deleted and applied again under their names: the gang has the same name, and is other work.
+"""Detects owners that were deleted and recreated under the same name. The gang's name is the same, but the job is new.
 
-The pods of the first one take their time to end, and those of the second may be there by then.
+The old owner's pods may still be terminating when the new owner's pods appear.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,20 +14,20 @@ Owners = Mapping[tuple[str, str], str]
 
 
 def owners(gang: observed_gangs.ObservedGang) -> Owners:
-    """Return the object that describes a gang, and the controllers of its pods."""
+    """Return the UIDs of a gang's owner object and of its pods' controllers, keyed by (kind, name)."""
     described = [gang.owner] if gang.owner.uid and gang.owner.kind != "Pod" else []
     return _by_name([*_controllers(member.pod for member in gang.members), *described])
 
 
 def differ(before: Owners, now: Owners) -> bool:
-    """Return whether another object has the name of an owner."""
+    """Return whether any owner was recreated: it has the same kind and name in both mappings, but a different UID."""
     return any(now.get(name, uid) != uid for name, uid in before.items())
 
 
 def without_former(members: Sequence[pods.Pod], group: JsonObject | None = None) -> Sequence[pods.Pod]:
-    """Return the pods of a group without those that end, and are older than it or of a namesake of the others' controller.
+    """Filter out terminating pods that predate the PodGroup or belong to an earlier controller with the same name.
 
-    Those that Muster evicts stay: their marks tell a leader to go on with that.
+    Pods that Muster is evicting are retained, because a new leader resumes the eviction from their conditions.
     """
     made = group["metadata"].get("creationTimestamp", "") if group else ""
     staying = _by_name(_controllers(pod for pod in members if not (pod.deleting or pod.gone)))
@@ -39,7 +39,7 @@ def without_former(members: Sequence[pods.Pod], group: JsonObject | None = None)
 
 
 def _controllers(members: Iterable[pods.Pod]) -> list[pods.Owner]:
-    """Return the controllers of pods, but for those that an operator recreates to restart the same work."""
+    """Return the pods' controllers, except controllers that an operator recreates in order to restart the same job."""
     own = (pod for pod in members if not any(each.recreates_controllers for each in operators.owning(pod)))
     return [pod.owner for pod in own if pod.owner.uid]
 

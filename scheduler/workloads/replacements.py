@@ -1,4 +1,4 @@
-"""Whether a gang gets new pods when its present ones are gone. Its operator decides; this is what all have in common."""
+"""Predicts whether a gang's pods will be recreated after they are gone. Operators decide, using these shared helpers."""
 
 from collections.abc import Sequence
 
@@ -17,7 +17,10 @@ def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Repl
 
 
 def of_terminating(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Replacement | None:
-    """Return the same of a gang that ran, and all of whose pods others have deleted; None for any other gang."""
+    """Return whether a running gang's pods will be recreated, if all are terminating and Muster did not evict them.
+
+    Return None for any other gang.
+    """
     left = [member.pod for member in workload.members if not member.pod.gone]
     if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
         return None
@@ -27,18 +30,18 @@ def of_terminating(workload: observed_gangs.ObservedGang, objects: outlines.Obje
 
 
 def is_evicted_for_good(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
-    """Return whether all pods of an evicted gang are terminating, and none will replace them under its name."""
+    """Return whether all pods of an evicted gang are terminating and will not be recreated as the same gang."""
     ending = workload.evicted and all(member.pod.deleting or member.pod.gone for member in workload.members)
     return bool(ending) and of(workload, objects) is Replacement.NONE
 
 
 def is_wanted(stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-    """Return whether an owner with templates exists that still wants a gang."""
+    """Return whether a gang's owner still exists and would recreate its missing pods from templates."""
     return operators.of(stage).wants(stage, objects)
 
 
 def is_unwanted(stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-    """Return whether the owner is known to create no pods for a gang now, as a suspended Job."""
+    """Return whether a gang's owner has pod templates but currently creates no pods for it, like a suspended Job."""
     return operators.of(stage).has_templates and not is_wanted(stage, objects)
 
 
@@ -49,7 +52,7 @@ def backs_off(workload: observed_gangs.ObservedGang) -> bool:
 
 
 def are_allowed(evicted: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether the one controller of some pending pods is known to recreate them, within the retries that it allows."""
+    """Return whether the pods' common controller will certainly recreate them after eviction, within its retry limits."""
     pod, known = evicted[0], operators.registry()
     if (operator := known.workloads.get(pod.owner.kind)) is None:
         return pod.owner.kind in (*well_known.REPLACING, *known.unwatched_jobs)
@@ -60,7 +63,7 @@ def are_allowed(evicted: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
 
 
 def keeps_name(pod: pods.Pod) -> bool:
-    """Return whether the controller of a pod is known to recreate it under the same name."""
+    """Return whether a pod's controller is of a kind that recreates it under the same name."""
     job = operators.registry().unwatched_jobs.get(pod.owner.kind)
     return job.keeps_pod_names if job else pod.owner.kind == "StatefulSet"
 
@@ -72,7 +75,7 @@ def is_renamed(workload: observed_gangs.ObservedGang) -> bool:
 
 
 def by_controllers(namespace: str, controllers: interfaces.Controllers, objects: outlines.Objects) -> Replacement:
-    """Return the replacement of a gang that no single object owns, from the controllers of its pods."""
+    """Predict from the pods' controllers whether a gang without a single owner will have its pods recreated."""
     if any(kind in well_known.REPLACING for kind, _ in controllers.names):
         return Replacement.AT_ONCE
     watched = {kind: each for kind, each in operators.registry().workloads.items() if each.is_readable(objects)}
@@ -83,7 +86,7 @@ def by_controllers(namespace: str, controllers: interfaces.Controllers, objects:
 
 
 def _is_scaled_away(pod: pods.Pod, objects: outlines.Objects) -> bool:
-    """Return whether the StatefulSet of a pod is gone or wants no pod of its ordinal; False if sets can't be watched."""
+    """Return whether a pod's StatefulSet was deleted or scaled to exclude its ordinal. False if sets cannot be watched."""
     number = pod.name.removeprefix(f"{pod.owner.name}-")
     if (pod.owner.api_version, pod.owner.kind) != ("apps/v1", "StatefulSet") or not number.isdecimal():
         return False

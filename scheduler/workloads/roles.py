@@ -1,4 +1,4 @@
-"""The roles of an outline: which pods are of one kind, in which order, and what each asks for."""
+"""Splits the pods of a gang outline into roles (pods with identical requests), and orders the roles by rank."""
 
 import itertools
 from collections import Counter
@@ -12,45 +12,45 @@ from scheduler.workloads import observed_gangs, operators, outlines, ranks, topo
 from scheduler.workloads.groups import group_labels
 
 PARTED = "-from-"
-"""Stands between the name of a role and the first index of its later part."""
+"""The separator between role name and start index in the name of a split-off role, as in ``worker-from-4``."""
 
 RequestOf = Callable[[pods.Pod], requests.PodRequest]
 
 Hopeless = Callable[[gangs.Gang], bool]
-"""Says whether even the empty fleet can't hold a gang."""
+"""Returns whether a gang would not fit even in an empty cluster."""
 
 MOST_RUNS = 64
-"""Roles into which the pods of a template are parted for their rules: each is compared with all others."""
+"""The maximum number of roles into which affinity rules may split a template. The roles are compared pairwise."""
 
 RUNS = "the parts of "
-"""Before the name of a role that is parted for its rules: the group in which its parts share the domain that it asks for."""
+"""The prefix of the group name under which the pieces of a split role still share one domain."""
 
 ANYWHERE = "cluster"
-"""The level of a segment that only keeps its pods from starting one by one."""
+"""The level of a segment that only makes its pods start together and does not constrain their placement."""
 
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """A role with its pods.
+    """A role under construction, with its pods.
 
     Attributes
     ----------
     seats : dict
-        Pods by position in the role.
+        The pods by position in the role.
     request : PodRequest or None
-        None while no pod shows it.
+        None until a pod's request can be read.
     unread : str
-        What the request of a pod waits for; "" for nothing.
+        Describes what a pod's request is waiting for, or "".
     numbers : tuple of int
-        Rank in the gang by position, as users see it: pods keep theirs when others finish.
+        The user-visible gang rank of each position. It stays the same when other pods finish.
     spare : int
-        So many of its last pods may be left out where room is short, by the role's own minimum.
+        How many trailing pods exceed the role's minimum and may be omitted if capacity is short.
     group : str
-        What it shares its domain with as a part of a role, see `RUNS`; "" for nothing.
+        The name under which the pieces of a split role share a domain (see `RUNS`), or "".
     of_jobs : bool
-        Whether it has several `runs` of pods, and could not be parted into them.
+        Whether the pods form several `runs` with different affinity, but the role could not be split.
     own_minimum : bool
-        Whether a minimum on its pods is that of their role, and not that of the gang.
+        Whether a minimum annotated on the pods applies to this role instead of the gang.
     """
 
     name: str
@@ -67,15 +67,15 @@ class Role:
 
 
 def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
-    """Return the roles in rank order; those with nothing left to run are left out.
+    """Build a gang's roles in rank order, omitting roles whose pods have all finished.
 
-    So are pods that need no devices (drivers, launchers, routers): kube-scheduler places them, before the others or after.
-    A gang of nothing else keeps them all.
+    Roles without devices, such as drivers and launchers, are omitted too, because kube-scheduler places them. They are
+    retained if the gang has no other roles.
 
     Raises
     ------
     ValueError
-        The pods contradict each other, or what one asks for can't be read.
+        The pods contradict each other, or a request is invalid.
     """
     placed: list[Role] = []
     others: list[Role] = []
@@ -98,7 +98,7 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
 
 
 def without_refused(outline: outlines.GangOutline, request_of: RequestOf) -> outlines.GangOutline:
-    """Return an outline without the optional parts of which a pod can't be planned, if the gang can spare all of them."""
+    """Empty the optional roles that contain a pod with an invalid request, if the gang can do without all of them."""
 
     def is_refused(part: outlines.RoleOutline) -> bool:
         return any(problem(seat.pod, request_of) for seat in part.seated if not seat.pod.gone)
@@ -112,7 +112,7 @@ def without_refused(outline: outlines.GangOutline, request_of: RequestOf) -> out
 
 
 def problem(pod: pods.Pod, request_of: RequestOf) -> str:
-    """Say why a pod can't be planned; "" if it can, or if that is not known yet."""
+    """Return the error that makes a pod's request invalid, or "" if it is valid or cannot be read yet."""
     try:
         request_of(pod)
     except outlines.NotYet:
@@ -123,9 +123,9 @@ def problem(pod: pods.Pod, request_of: RequestOf) -> str:
 
 
 def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[Role]:
-    """Return the named roles of plain pods with their own minimums, where these can't be meant for the gang.
+    """Apply the min-member annotations of plain pods per named role, if they cannot be meant for the whole gang.
 
-    They can't where they differ, or where they are below the minimum of the pods' group.
+    That is the case if they differ between roles, or are below the pod group's minimum.
     """
     if any(role.part.role or role.request is None for role in several):
         return several
@@ -142,7 +142,7 @@ def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[R
 
 
 def _with_tasks(several: list[Role]) -> list[Role]:
-    """Return the roles of a group with the pods as spare that no task needs; a role of several tasks starts whole."""
+    """Mark the pods beyond their tasks' minimums as optional (`spare`). A role that mixes tasks is all-or-nothing."""
     if not several or not several[0].part.task_minimums or any(role.request is None for role in several):
         return several
     needs = Counter(several[0].part.task_minimums)
@@ -165,9 +165,11 @@ def _minimum_on(pod: pods.Pod) -> int:
 
 
 def below_minimums(several: Sequence[Role]) -> Iterator[str]:
-    """Yield the pods that roles lack for their own minimums: pods above another role's minimum would take their room.
+    """Yield a message for each role with fewer pods than its own minimum.
 
-    A gang that runs does not wait for them while no pod waits, or one that it needs.
+    Other roles' extra pods would take its capacity.
+
+    Yield nothing if no pod is waiting, or if the gang is running and a required pod is waiting.
     """
     own = [role for role in several if role.own_minimum]
     members = [pod for role in own for pod in role.seats.values()]
@@ -186,10 +188,10 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
 
 
 def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:
-    """Return by name the roles without which a gang may start: the largest of the optional parts, the smallest of them first.
+    """Choose the optional roles that a gang may start without: the largest, returned by name in ascending size.
 
-    Those that can never fit count as the largest. A part stays needed whose pods ask for different things, or have segments
-    of their own.
+    Roles that can never fit count as the largest. A template stays required if its pods have different requests or
+    their own segments.
     """
     most, owner = outline.spare_parts, outlines.annotations(outline.item)
     if not most:
@@ -210,9 +212,9 @@ def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: 
 
 
 def _of_optional_tasks(several: Sequence[Role], owner: topology_requests.Notes) -> dict[str, Role]:
-    """Return by name the roles of the tasks without which a group may start; one role stays needed.
+    """Return, by name, the roles of optional tasks that a group may start without. At least one role stays required.
 
-    So does a task that is not exactly one role, or that has segments of its own.
+    A task also stays required if it does not map to exactly one role, or has its own segments.
     """
     if not several or not (optional := several[0].part.optional_tasks):
         return {}
@@ -229,15 +231,16 @@ def _of_optional_tasks(several: Sequence[Role], owner: topology_requests.Notes) 
 
 
 def _least_gpus(role: Role) -> int:
-    """Return about how much a role needs to start, in thousandths of a GPU."""
+    """Estimate the milli-GPUs that a role's required pods need."""
     request = role.request or requests.PodRequest()
     return (role.count - role.spare) * request.total_gpu_milli
 
 
 def _whole_or_not(extra: Iterable[Role], owner: topology_requests.Notes) -> Iterator[Role]:
-    """Yield roles that start with their minimum or not at all, and then the pods above these minimums.
+    """Yield the minimum of each optional role as an all-or-nothing unit, followed by the pods above those minimums.
 
-    A gang that starts with fewer pods has whole segments. So each minimum is one segment, which may lie anywhere.
+    A gang that starts partially always has whole segments, so each minimum becomes one segment with no placement
+    constraint.
     """
     above = []
     for role in extra:
@@ -250,10 +253,10 @@ def _whole_or_not(extra: Iterable[Role], owner: topology_requests.Notes) -> Iter
 
 
 def _by_rules(role: Role, owner: topology_requests.Notes) -> Iterator[Role]:
-    """Yield a role for each run of a template's pods whose affinity and spread select the same pods.
+    """Split a role into runs of consecutive pods whose affinity and spread rules select the same pods.
 
-    They differ by ``matchLabelKeys``, as where the pods of each Job of a JobSet keep together. A role stays whole whose
-    rules its owner has written, or whose topology can't be said of the parts.
+    The rules differ through ``matchLabelKeys``, for example per Job of a JobSet. The role is not split if its owner
+    generated the rules, or if splitting would break its topology constraint.
     """
     written = role.part.role and pod_spreading.has_label_keys(role.part.template.get("spec") or {})
     if not written or role.part.segment or len(role.seats) < role.count:
@@ -280,10 +283,10 @@ def runs(members: Iterable[pods.Pod]) -> list[list[pods.Pod]]:
 
 
 def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence[Role]:
-    """Return the roles of one template in a group, where its pods' rules have parted it and it asks for a domain.
+    """Give the roles that affinity rules split from one template a common `group`, so that they still share a domain.
 
-    Affinity parts it too while a pod is replaced: the new one asks for the nodes beside the others. Without
-    ``matchLabelKeys`` the domain of a gang's only template is that of the gang.
+    Affinity also splits a role while a pod is replaced, because the new pod requires nodes near its peers. A gang's
+    only template needs no group without ``matchLabelKeys``, because its domain is the gang's.
     """
     if len(several) < 2 or not several[0].part.role:
         return several
@@ -298,7 +301,10 @@ def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence
 
 
 def _can_be_parted(role: Role, sizes: Sequence[int], owner: topology_requests.Notes) -> bool:
-    """Return whether parts of some sizes can keep the topology of a role; Kueue assigns domains to whole roles."""
+    """Return whether a role can be split into pieces of the given sizes without breaking its topology constraints.
+
+    A role with Kueue topology annotations cannot, because Kueue assigns domains to whole roles.
+    """
     asked = _asked(role, owner)
     by_kueue = any(key in pod.annotations for pod in role.seats.values() for key in topology_requests.KUEUE_LEVELS)
     if by_kueue or asked.spread or asked.together or role.part.followers:
@@ -307,10 +313,11 @@ def _can_be_parted(role: Role, sizes: Sequence[int], owner: topology_requests.No
 
 
 def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tuple[Role, ...]:
-    """Return roles with the pods at the end that may be left out: a gang that starts with fewer leaves out its last ranks.
+    """Reorder and split roles so that all optional pods get the last ranks, which a partially started gang omits.
 
-    One role may stand on the border, with pods of both kinds. Others are parted there. Those whose pods have to be near each
-    other, or apart, can't be: they start whole. The parts of a subgroup's role still share the domain of their `Role.group`.
+    One role may straddle the boundary between required and optional pods. Other mixed roles are split in two, unless
+    they have a topology constraint, in which case all their pods become required. The pieces of a subgroup's role still
+    share the domain of their `Role.group`.
     """
     mixed = [role for role in several if 0 < role.spare < role.count]
     ungrouped = (role for role in mixed if role.part.role or not role.group)
@@ -334,12 +341,12 @@ def _spare_last(several: Sequence[Role], owner: topology_requests.Notes) -> tupl
 
 
 def _is_protected(role: Role) -> bool:
-    """Return whether a role has a pod that may not leave: a gang gives up no rank before that one."""
+    """Return whether a role has a non-preemptible pod. A gang cannot shrink past that pod's rank."""
     return any(map(group_labels.is_protected, role.seats.values()))
 
 
 def _has_topology(role: Role, owner: topology_requests.Notes) -> bool:
-    """Return whether a rule says where the pods of a role are to each other."""
+    """Return whether a role has a topology constraint among its pods, or reserves capacity for followers."""
     return _asked(role, owner).binds or role.part.followers is not None
 
 
@@ -349,7 +356,7 @@ def _asked(role: Role, owner: topology_requests.Notes) -> topology_requests.Topo
 
 
 def _parted(role: Role, count: int) -> tuple[Role, Role]:
-    """Return the first pods of a role, and the others, which may be left out."""
+    """Split a role into its first `count` pods, which are required, and the remaining optional pods."""
     first = {position: pod for position, pod in role.seats.items() if position < count}
     rest = {position - count: pod for position, pod in role.seats.items() if position >= count}
     return (
@@ -364,10 +371,9 @@ def has_devices(request: requests.PodRequest) -> bool:
 
 
 def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Iterator[Role]:
-    """Yield the role of a template, or several where its pods ask for different things: one for each run of equal ranks.
+    """Yield the role of one template, or one role per run of consecutive ranks if the pods' requests differ.
 
-    They differ where something changes pods at creation (a limit range, a recommender), or where volumes tie each to
-    another zone.
+    They can differ if a LimitRange or autoscaler changes pods at creation, or if volumes tie pods to different zones.
     """
     chosen = ranks.seated(part.slots, part.numbered, part.seated, first, part.numbers)
     numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
@@ -398,7 +404,10 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
 def _with_same_preferences(
     asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]
 ) -> dict[int, requests.PodRequest]:
-    """Give pods that have a place the wishes of those that wait: a wish must not part a role, whose topology binds."""
+    """Give placed pods the preferred node affinity of otherwise identical waiting pods.
+
+    A soft preference must not split a role, because the role's topology constraint is hard.
+    """
     wishing = (request for position, request in asked.items() if request.nodes.preferred and not chosen[position].place)
     waiting = {_without_preferences(request): request for request in wishing}
     return {
@@ -412,7 +421,7 @@ def _without_preferences(asked: requests.PodRequest) -> requests.PodRequest:
 
 
 def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.PodRequest]:
-    """Return one request for all that differ only in how they say why nodes are closed: the words may name a pod's own Job."""
+    """Unify requests that differ only in their explanations of why nodes are excluded, which may name a pod's own Job."""
     first: dict[requests.PodRequest, requests.PodRequest] = {}
     return {position: first.setdefault(_without_words(request), request) for position, request in asked.items()}
 
@@ -429,7 +438,7 @@ def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
 
 
 def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -> dict[int, requests.PodRequest]:
-    """Return the requests of running pods without selectors that have done their work, as the host that Kueue gave each."""
+    """Merge the requests into one if all pods are bound and differ only in node constraints, such as Kueue's host selectors."""
     first = next(iter(asked.values()))
     fixed = any(requirement.field for request in asked.values() for requirement in request.nodes.selector)
     if fixed or not all(pod.node for pod in chosen.values()) or len(set(map(_anywhere, asked.values()))) > 1:
@@ -443,13 +452,7 @@ def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
 
 
 def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
-    """Return the role that the pods of a template will be, with one pod made from it.
-
-    Raises
-    ------
-    ValueError
-        There is no template.
-    """
+    """Predict a role from its pod template, with one sample pod. Raise `BadInput` if there is no template."""
     if not part.template:
         raise bad_input.BadInput("has no template of its pods", file=part.where, remedy="wait until the pods exist")
     named = {
@@ -466,9 +469,11 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
 def in_order(
     foreseen: Sequence[Role], owner: topology_requests.Notes, outline: outlines.GangOutline | None = None
 ) -> tuple[Role, ...]:
-    """Return the roles of templates as their pods will be ordered and parted; each part has the pod of its template.
+    """Order and split roles predicted from templates as the real pods will be.
 
-    The `outline` says which of them are optional.
+    Each piece keeps its template's sample pod.
+
+    `outline` determines which roles are optional.
     """
     extra = _left_out(foreseen, outline, None) if outline else {}
     needed = [role for role in foreseen if role.name not in extra]
@@ -478,19 +483,20 @@ def in_order(
 
 
 def _part_name(name: str, start: int) -> str:
-    """Return the name of the part of a role that begins at an index; the first keeps the name."""
+    """Return the name of the piece of a split role that begins at index `start`. The first piece keeps the original name."""
     return f"{name}{PARTED}{start}" if start else name
 
 
 def origin(name: str) -> str:
-    """Return the role of which the role of this name is a later part, "" for none."""
+    """Return the name of the role that this role was split from, or "" if it is not a later piece of a split role."""
     return name.rpartition(PARTED)[0]
 
 
 def together(pod: pods.Pod, count: int, request_of: RequestOf) -> tuple[int, requests.PodRequest]:
-    """Return how many of some equal pods get devices, and what each of these asks for.
+    """Return the (pod count, request per pod) to plan for `count` copies of a pod.
 
-    Pods that name one claim share its devices: the first gets them, and the others run beside it.
+    Pods that share their claims are planned as a single pod with their summed resources, because they need the same
+    node.
     """
     request = request_of(pod)
     if count < 2 or not shares_devices(pod) or not has_devices(request):
@@ -506,18 +512,18 @@ def together(pod: pods.Pod, count: int, request_of: RequestOf) -> tuple[int, req
 
 
 def shares_devices(pod: pods.Pod) -> bool:
-    """Return whether pods of one template have their devices by the same claims."""
+    """Return whether a pod has claims and references all of them by name, so that its replicas share the same devices."""
     return bool(pod.claims) and all(ref.claim and not ref.template for ref in pod.claims)
 
 
 Kind = tuple[str, requests.PodRequest, str]
-"""The role that the user wrote on pods, what they ask for, and their task."""
+"""The key that groups mixed pods into roles: (role annotation, request, task)."""
 
 
 def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopeless: Hopeless | None) -> Iterator[Role]:
-    """Yield the roles of pods of several kinds: by their role annotation, else by their task and what they ask for.
+    """Split pods without a common template into roles, by role annotation, request and task.
 
-    Which roles there are is not known before the request of the last pod is.
+    Until all pods exist and their requests can be read, yield a single placeholder role.
     """
     staying = _staying(part)
     if len(staying) < len(part.slots):
@@ -535,7 +541,7 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
     called = _called(kinds, part.where)
     left = part.numbers or range(len(part.slots))
     several = Counter(seats[0].neighbours for seats in kinds.values())
-    ranked = any(names.RANK in seat.pod.annotations for seat in staying)  # a role that moved up would take such a rank
+    ranked = any(names.RANK in seat.pod.annotations for seat in staying)  # reordering would clash with these ranks
     if len(kinds) < 2 or part.task_minimums:
         hopeless = None
     turns = {
@@ -558,7 +564,7 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
 
 
 def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPod], hopeless: Hopeless | None) -> bool:
-    """Return whether some alike pods fit no node, and their group may start without them: none leads or has had devices."""
+    """Return whether identical pods should be ranked last: they can never fit, and none is a leader or was ungated."""
     if hopeless is None or not has_devices(request):
         return False
     needed = any(seat.pod.released or group_labels.leads(seat.pod) for seat in seats)
@@ -566,15 +572,15 @@ def _comes_last(request: requests.PodRequest, seats: Sequence[outlines.IndexedPo
 
 
 def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:
-    """Return a role whose released pods stand in the order of their turns, each with the rank that it has read.
+    """Reorder a role's ungated pods so that higher-priority pods and leaders come first, preserving user-visible ranks.
 
-    The last pods of a gang leave first, and a pod that leads may have come after the others.
+    A gang's last pods are evicted first, and a leader may have been created after the other pods.
     """
     turns = {seat.pod.uid: seat.turn for seat in seats}
     if len(set(turns.values())) < 2 or role.part.segment:
         return role
     if any(key in seat.pod.annotations for seat in seats for key in (names.SEGMENT_SIZE, *topology_requests.KUEUE)):
-        return role  # their places follow their ranks
+        return role  # their placement depends on their ranks
     released = sorted(position for position, pod in role.seats.items() if pod.released)
     source = dict(zip(released, sorted(released, key=lambda position: turns[role.seats[position].uid]), strict=True))
     return replace(
@@ -585,39 +591,39 @@ def _leaders_first(role: Role, seats: Sequence[outlines.IndexedPod]) -> Role:
 
 
 def _task(seat: outlines.IndexedPod) -> str:
-    """Return what makes a role of a pod and its likes beside their request: their task and their neighbours."""
+    """Return the name that separates a pod's role from others with the same request, built from its task and subgroup."""
     task, near = seat.task if seat.parted else "", seat.neighbours.name if seat.neighbours else ""
     if task and seat.neighbours and seat.neighbours.nested:
-        return task  # it has no other neighbours
+        return task  # the task alone determines the subgroup
     return near if not task or f"{near}-".startswith(f"{task}-") else "-".join(filter(None, (task, near)))
 
 
 def _order(seat: outlines.IndexedPod) -> list[str | int]:
-    """Order the roles of tasks by name, and those of neighbours by their numbers: ranks follow the partitions."""
+    """Return the sort key for a pod's role: the task name, in natural order for subgroups so that ranks follow them."""
     return ranks.by_numbers(_task(seat)) if seat.neighbours else [_task(seat)]
 
 
 def _unknown(part: outlines.RoleOutline, staying: Sequence[outlines.IndexedPod], first: int, unread: str = "") -> Role:
-    """Return a role for all pods of several kinds while it is not known which there are; ranks may still change."""
+    """Return one placeholder role, without a request, for mixed pods that cannot be split yet. Ranks may still change."""
     chosen = ranks.seated(part.slots, False, staying, first, part.numbers)
     numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
     return Role("pods", len(part.slots), part, chosen, None, unread, numbers)
 
 
 def _staying(part: outlines.RoleOutline) -> list[outlines.IndexedPod]:
-    """Return as many living pods as there are places, those that are being deleted last; one that waits gives way."""
+    """Pick at most one unfinished pod per slot, preferring non-terminating and then placed pods. Terminating pods come last."""
     living = [seat for seat in part.seated if not seat.pod.gone]
     living.sort(key=lambda seat: (seat.pod.deleting, not (seat.pod.released or seat.pod.node), seat.pod.name))
     return sorted(living[: len(part.slots)], key=lambda seat: (seat.pod.deleting, seat.pod.name))
 
 
 def _lowest(members: Sequence[outlines.IndexedPod]) -> int:
-    """Return the lowest rank that the user wrote on a pod of a role, 0 for none: roles come in the order of their ranks."""
+    """Return the lowest user-set rank among a role's pods, or 0 if there is none. Roles are ordered by it."""
     return min((rank for rank in (ranks.written_rank(member.pod) for member in members) if rank is not None), default=0)
 
 
 def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Kind, str]:
-    """Name each kind of pods."""
+    """Give each group of identical pods a role name: its annotation, its task or "pods", numbered if necessary."""
     unnamed = sorted(kind for kind in kinds if not (kind[0] or kind[2]))
     called = {kind: f"pods-{number}" if len(unnamed) > 1 else "pods" for number, kind in enumerate(unnamed)}
     for kind in (kind for kind in kinds if kind[0]):
@@ -633,7 +639,7 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
 
 
 def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> None:
-    """Refuse several kinds of pods in a role that has a topology: each kind would keep it only among its own."""
+    """Raise `BadInput` if a named role with differing pod requests has a topology, which would only hold within each kind."""
     if any(key in seat.pod.annotations for seats in kinds for seat in seats for key in topology_requests.KEYS):
         raise bad_input.BadInput(
             f"is also that of pod {kinds[0][0].pod.key}, which asks for something else, and the role has a topology",
@@ -645,5 +651,5 @@ def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> No
 
 
 def _updated(kinds: dict[Kind, list[outlines.IndexedPod]], role: str) -> bool:
-    """Return whether an update of a role's template is being rolled out, so that its pods ask for different things."""
+    """Return whether a named role has started, so that differing requests among its pods count as a rolling update."""
     return outlines.latest(seat.pod for kind in kinds if kind[0] == role for seat in kinds[kind]) is not None

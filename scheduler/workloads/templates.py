@@ -1,7 +1,7 @@
-"""Which gangs and pods are made in the same way.
+"""Recognizes gangs and pods that come from the same template.
 
-The names of such gangs' owners differ only in what was counted or made up. A CronJob's Jobs, pods of one ReplicaSet and runs
-that a person has numbered are of one template. What is taken for made up though a person wrote it only makes templates coarser.
+Such gangs' owner names differ only in counters or generated suffixes, like a CronJob's Jobs, a ReplicaSet's pods or
+hand-numbered runs. Mistaking part of a name for a generated suffix only makes the grouping coarser.
 """
 
 import re
@@ -14,17 +14,17 @@ from scheduler.workloads import observed_gangs, well_known
 _OF_ONE_POD = frozenset(
     (well_known.COMPLETION_INDEX, well_known.ORDINAL, names.PLANNED_RANK, names.PLANNED_DEVICES, names.PLANNED_NODE)
 )
-"""Labels and annotations that only number or place a pod among those of its template."""
+"""Per-pod labels and annotations, such as indexes and placements, that are ignored when comparing templates."""
 
 _SEPARATORS = re.compile(r"[-.]+")
 _COUNTED = re.compile(r"[0-9]+$")
 
 _MADE_UP = re.compile(r"[bcdfghjklmnpqrstvwxz2456789]{5,10}|(?=.*[0-9])[0-9a-f]{6,64}")
-"""Suffixes as the API server and controllers draw them, without vowels; and digests."""
+"""Matches Kubernetes' generated name suffixes, which have no vowels, and hexadecimal digests."""
 
 
 def of(identity: observed_gangs.Identity) -> str:
-    """Return kind and name of what a gang's owner was made from; "" where it has no owner with a name.
+    """Return ``Kind/name`` of a gang's owner with counters and generated suffixes removed, or "" if it has no name.
 
     >>> of(observed_gangs.Identity("ml", "job-nightly-29384400", "Job", "nightly-29384400"))
     'Job/nightly'
@@ -38,7 +38,7 @@ def of(identity: observed_gangs.Identity) -> str:
 
 
 def one_of_each(members: Sequence[pods.Pod]) -> Sequence[pods.Pod]:
-    """Return the newest pod of each template, for questions that read only a pod's owner, group, labels and annotations."""
+    """Return the newest pod of each template, as a sample for code that reads only owner, group, labels and annotations."""
     if len(members) < 2:
         return members
     by_age = sorted(members, key=lambda pod: (pod.created, pod.name))

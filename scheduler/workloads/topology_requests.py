@@ -1,7 +1,8 @@
-"""What pods, templates and owner objects ask of the topology, in our words and in those of Kueue, as one answer.
+"""Merges the topology requests in Muster's and Kueue's annotations on pods, templates and owners.
 
-What stands on pods or their template holds for their role. What stands on the owner object holds for the whole gang, or,
-for segments and spread, for every role that says nothing itself. Two words for one thing have to agree.
+Annotations on pods or templates apply to their role. Annotations on the owner apply to the whole gang, except segments
+and spread, which are defaults for each role. Equivalent annotations must agree. A segment is a run of consecutive pods
+that share a domain.
 """
 
 import itertools
@@ -17,12 +18,12 @@ from scheduler.objects import pods
 from scheduler.workloads import outlines, well_known
 
 OWN = frozenset((names.RANK, names.ROLE, names.DECISION, names.GANG_NAME, names.GANG_SIZE, names.CHECKPOINT))
-"""Annotations in which the pods of one role may differ, or that were compared already."""
+"""Annotations that may differ between the pods of a role, or that are checked elsewhere."""
 
 _LABEL = re.compile(r"([a-z0-9][-a-z0-9.]*/)?[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?", re.ASCII)
 
 MAX_LAYERS = 3
-"""Layers of slices that Kueue allows."""
+"""The maximum number of nested slice layers that Kueue allows."""
 
 KUEUE_LEVELS = (
     well_known.KUEUE_REQUIRED,
@@ -35,7 +36,7 @@ KUEUE_LEVELS = (
 KUEUE = (*KUEUE_LEVELS, well_known.KUEUE_UNCONSTRAINED, well_known.KUEUE_SLICE_SIZE, well_known.KUEUE_SET_GROUP)
 
 KEYS = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.SEGMENT_LEVEL, names.SPREAD_LEVEL, *KUEUE)
-"""Annotations by which pods ask for a topology."""
+"""The annotations with which pods request a topology."""
 
 SHARED = (*(key for key in annotations.READ if key not in OWN), *KUEUE)
 
@@ -45,7 +46,7 @@ _Value = TypeVar("_Value")
 
 @dataclass(frozen=True, slots=True)
 class TopologyRequest:
-    """What one role is to have; `together` names a Kueue group of pod sets that share a domain."""
+    """The merged topology request of one role. `together` names a Kueue pod set group that shares a domain."""
 
     constraint: gangs.TopologyConstraint
     segment: gangs.Segment | None
@@ -55,19 +56,19 @@ class TopologyRequest:
 
     @property
     def binds(self) -> bool:
-        """Return whether it says anything of where the pods are to each other."""
+        """Return whether the request constrains the placement of the pods relative to each other in any way."""
         return self.constraint != gangs.TopologyConstraint() or any((self.segment, self.spread, self.together))
 
 
 def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
-    """Return the annotations that a part's pods agree on, the gang's name from a label too; without pods, the template's.
+    """Return the annotations that apply to a role: its pods', plus any gang name label, or the template's without pods.
 
-    While an update of the template is rolled out, those of the newest pod count.
+    Once the role has started, the newest pod's annotations win, because a rollout may be in progress.
 
     Raises
     ------
     BadInput
-        Two pods differ in one of them.
+        Two pods of an unstarted role differ in a role-wide annotation.
     """
     if not members:
         return part.annotations
@@ -89,12 +90,12 @@ def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
 
 
 def of_role(pod_notes: Notes, owner: Notes, part: outlines.RoleOutline, count: int) -> TopologyRequest:
-    """Return what a role asks for.
+    """Build a role's topology request from its pods' annotations, its owner's annotations and its outline.
 
     Raises
     ------
     BadInput, Contradiction
-        Values that are none, or exclude each other; the message names object, field and remedy.
+        Values are invalid or conflict. The message names the object, the field and the remedy.
     """
     where = part.where
     mine = annotations.read(pod_notes, where, whole=False)
@@ -124,13 +125,7 @@ def of_role(pod_notes: Notes, owner: Notes, part: outlines.RoleOutline, count: i
 
 
 def same(first: tuple[str, str], other: tuple[str, str], where: str) -> str:
-    """Return the one value of two (value, field) pairs of which either may be "".
-
-    Raises
-    ------
-    BadInput
-        They differ.
-    """
+    """Return the non-empty value of two (value, field) pairs, or "". Raise `BadInput` if both are set and differ."""
     if first[0] and other[0] and first[0] != other[0]:
         raise bad_input.BadInput(
             f"is {other[0]!r}, but {first[1]} is {first[0]!r}",
@@ -142,12 +137,9 @@ def same(first: tuple[str, str], other: tuple[str, str], where: str) -> str:
 
 
 def agreed(values: Iterable[_Value], where: str, key: str, updated: bool = False) -> _Value | None:
-    """Return the one value that is written at several places, None for none; in a gang that is being updated the first.
+    """Return the single distinct value in `values`, or None if there is none.
 
-    Raises
-    ------
-    BadInput
-        There are several.
+    Differing values raise `BadInput`, unless the gang is being `updated`, in which case the first value wins.
     """
     several = list(dict.fromkeys(values))
     if len(several) > 1 and not updated:
@@ -163,7 +155,7 @@ def _ours(entries: Notes) -> dict[str, str]:
 
 
 def _level(pod_notes: Notes, key: str, where: str) -> str:
-    """Return the node label that an annotation of Kueue names, "" where it is not there."""
+    """Return the validated node label key in the Kueue annotation `key`, or "" if the annotation is absent."""
     return "" if key not in pod_notes else _label(pod_notes[key], where, key)
 
 
@@ -200,7 +192,11 @@ def _segment(
     part: outlines.RoleOutline,
     count: int,
 ) -> gangs.Segment | None:
-    """Return the segments of a role. Those that no longer divide it, since some of its pods finished, end."""
+    """Return a role's segment constraint from Muster's annotations, Kueue's slices or the owner's spec, or None.
+
+    The constraint is dropped if finished pods have made the count indivisible by the segment size. Any other
+    indivisible count raises `Unfilled` if the group can grow, and `BadInput` if not.
+    """
     own = mine if mine.segment_size else above
     ours = gangs.Segment(own.segment_size, own.segment_level) if own.segment_size and own.segment_level else None
     options = [segment for segment in (ours, _slice(pod_notes, part), part.segment) if segment is not None]
@@ -230,7 +226,10 @@ def _segment(
 
 
 def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, size: int) -> bool:
-    """Return whether a role has had whole segments, and has lost pods since; `part.full` may count other roles too."""
+    """Return whether a role's pod count was once a multiple of the segment size and has changed since.
+
+    For unnamed roles, `part.full` may include the pods of other roles.
+    """
     if part.role:
         return part.full != count and not part.full % size
     role = pod_notes.get(names.ROLE)
@@ -241,7 +240,7 @@ def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, 
 
 
 def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None:
-    """Return Kueue's slices: of one layer by two annotations, or of several by a list."""
+    """Parse Kueue's slice annotations, either a level and a size or a list of layers, into a `Segment` or None."""
     level, size = (
         _level(pod_notes, well_known.KUEUE_SLICE_LEVEL, part.where),
         pod_notes.get(well_known.KUEUE_SLICE_SIZE),
@@ -258,7 +257,7 @@ def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None
 
 
 def _layers(text: str, where: str, beside: bool) -> gangs.Segment | None:
-    """Read Kueue's list of slices within slices, by its own rules."""
+    """Parse and validate Kueue's JSON list of nested slices. `beside` means that conflicting single-layer keys are set."""
     key = well_known.KUEUE_SLICE_LAYERS
     if beside:
         remedy = f"write either it or {well_known.KUEUE_SLICE_LEVEL} with {well_known.KUEUE_SLICE_SIZE}"

@@ -14,17 +14,17 @@ class Affects(Enum):
     """Which gangs are evaluated again when an object changes."""
 
     OWNED = auto()
-    """Those whose owner has the object's name, or the value of its `WatchedKind.label`."""
+    """Gangs whose owner is named like the object, or like the value of its `WatchedKind.label`."""
     MEMBERS = auto()
-    """Those of the pods that name it in ``spec.schedulingGroup``."""
+    """Gangs with pods that reference the object in ``spec.schedulingGroup``."""
     LABELLED = auto()
-    """Those of the pods that name it in a label or annotation."""
+    """Gangs with pods that reference the object in a label or annotation."""
     NAMESPACE = auto()
-    """Those of all pods in its namespace that name a group."""
+    """All gangs in the object's namespace whose pods belong to a pod group."""
     GROUPS = auto()
-    """Those of all pods that name a group."""
+    """All gangs whose pods belong to a pod group."""
     TIERS = auto()
-    """The same, but only if it is the first or the last object of its `outlines.Objects.tiers`."""
+    """Like `GROUPS`, but only if the change adds or removes a network tier (`outlines.Objects.tiers`)."""
 
 
 def _whole(item: JsonDict) -> Any:
@@ -33,24 +33,27 @@ def _whole(item: JsonDict) -> Any:
 
 @dataclass(frozen=True)
 class WatchedKind(Generic[Value]):
-    """A kind of API objects. If the cluster does not serve it, it is watched once it is installed.
+    """A kind of API object that an operator needs watched.
+
+    If the cluster lacks it, the watch starts once it is installed.
 
     Attributes
     ----------
     versions : tuple of str
-        The first that the cluster serves is watched.
+        The first version that the cluster serves is watched.
     purpose : str
-        Why Muster needs the permission; the comment in the ClusterRole.
+        Why Muster needs the RBAC permission. It becomes a comment in the ClusterRole.
     kind : str
-        Its name for `outlines.Objects.get`, "" if `read` returns no JSON object. A prefix tells the PodGroups apart.
+        The name for `outlines.Objects.get`, or "" if `read` does not return JSON. PodGroup kinds have distinguishing
+        prefixes.
     alias : str
-        Its name in the mirror and in metrics, if that is not the `plural`.
+        The name in the mirror and in metrics, if it differs from `plural`.
     read : callable
-        Projects an object to what the mirror keeps of it.
+        Converts an object to its cached form.
     required, spare, label
         As in `mirror.Kind`.
     pod_group : callable
-        Returns the group that an object's pods name, and how many of them run at once: this decides their gang.
+        Returns the pod group of an object's pods and how many of them run at once, which determines their gang.
     """
 
     group: str
@@ -68,15 +71,15 @@ class WatchedKind(Generic[Value]):
 
     @property
     def store(self) -> str:
-        """Return its name in the mirror."""
+        """Return the name of this kind's store in the mirror."""
         return self.alias or self.plural
 
     @property
     def api_version(self) -> str:
-        """Return its preferred API version."""
+        """Return the preferred API version as ``group/version``."""
         return f"{self.group}/{self.versions[0]}"
 
     @property
     def api_kind(self) -> str:
-        """Return the ``kind`` of its objects in manifests, which has no prefix."""
+        """Return the ``kind`` as it appears in manifests, without the prefix that distinguishes PodGroups internally."""
         return "PodGroup" if self.plural == "podgroups" else self.kind

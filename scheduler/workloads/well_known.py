@@ -1,28 +1,28 @@
-"""The kinds, labels and annotations that concern gangs of any operator: those of Kubernetes, autoscalers and Kueue."""
+"""Kinds, labels and annotations of Kubernetes, autoscalers and Kueue that apply to the gangs of any operator."""
 
-# Kinds, as `outlines.Objects.get` is asked for them. The pods of any owner may name a PodGroup.
+# Kind names for `outlines.Objects.get`. The pods of any owner may reference a PodGroup.
 POD_GROUP = "PodGroup"
 COMPOSITE_POD_GROUP = "CompositePodGroup"
 PRIORITY_CLASS = "PriorityClass"
 WORKLOAD = "Workload"
-"""Of Kueue."""
+"""Kueue's Workload kind."""
 
 # The indices that Jobs and StatefulSets give their pods.
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"
 ORDINAL = "apps.kubernetes.io/pod-index"
 
-# Owners of pods that run until somebody removes them.
+# Owner kinds whose pods run until they are deleted.
 SERVICES = ("ReplicaSet", "StatefulSet", "Sandbox")
 REPLACING = ("ReplicaSet", "StatefulSet")
-"""Those that replace a pod whatever its exit code is."""
+"""Owner kinds that replace a pod regardless of its exit code."""
 
 TEMPLATE_HASH = "pod-template-hash"
-"""Label of the pods of a Deployment; its value ends the name of their ReplicaSet."""
+"""The label on a Deployment's pods whose value is the suffix of their ReplicaSet's name."""
 
 # agent-sandbox.
 SANDBOX, SANDBOX_GROUP = "Sandbox", "agents.x-k8s.io"
 SANDBOX_POOL = "agents.x-k8s.io/warm-pool-sandbox"
-"""Label of pods; it goes when somebody claims the sandbox."""
+"""The label on warm-pool sandbox pods. It is removed when the sandbox is claimed."""
 
 # Cluster Autoscaler and Karpenter; annotations of pods.
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
@@ -30,18 +30,18 @@ DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 
 # Kueue.
 KUEUE_POD_GROUP = "KueuePodGroup"
-"""The kind of gang of a plain pod group."""
+"""The gang kind of a Kueue plain pod group."""
 KUEUE_GROUP = "kueue.x-k8s.io/pod-group-name"
 KUEUE_TOTAL = "kueue.x-k8s.io/pod-group-total-count"
 KUEUE_FAST = "kueue.x-k8s.io/pod-group-fast-admission"
 KUEUE_INDEX = "kueue.x-k8s.io/pod-group-pod-index"
 KUEUE_INDEX_LABEL = "kueue.x-k8s.io/pod-group-pod-index-label"
 KUEUE_COMPONENT = "kueue.x-k8s.io/component-workload-index"
-"""Annotation of Workloads: the replica of a LeaderWorkerSet."""
+"""The Workload annotation with the index of its LeaderWorkerSet replica."""
 KUEUE_OWNER_KIND = "kueue.x-k8s.io/job-owner-gvk"
 KUEUE_OWNER_NAME = "kueue.x-k8s.io/job-owner-name"
 KUEUE_ELASTIC = "kueue.x-k8s.io/elastic-job"
-"""Annotation of Workloads whose pods may become more while they run."""
+"""The annotation on Workloads that can scale up while running."""
 KUEUE_ORIGIN = "kueue.x-k8s.io/multikueue-origin"
 """Label of Workloads that another cluster has copied to this one."""
 KUEUE_WORKLOAD = "kueue.x-k8s.io/workload"

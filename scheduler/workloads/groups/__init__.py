@@ -1,1 +1,1 @@
-"""What the operators share that read groups of pods: labels, PodGroups, minimums and tasks."""
+"""Shared code for operators that read pod groups: group labels, PodGroups, minimums and tasks."""

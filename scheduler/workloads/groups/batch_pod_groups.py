@@ -1,6 +1,6 @@
-"""What holds for pods by the PodGroups, labels and annotations of other schedulers: tenant, priority and protection.
+"""Derives tenant, priority and preemption protection from other schedulers' PodGroups, labels and annotations.
 
-Where the cluster does not serve such a kind, or Muster may not watch it, the key makes no gang.
+If the cluster does not serve a PodGroup kind, or Muster may not watch it, references to it do not form a gang.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -18,7 +18,11 @@ from scheduler.workloads.groups import group_labels, group_objects
 
 
 def of(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
-    """Return the PodGroup that a pod names by a `BatchScheduler.group_keys`; None if that kind is not watched."""
+    """Return the PodGroup that a pod references through one of the `BatchScheduler.group_keys`.
+
+    Return None if there is no such reference or the kind is not watched. For a missing object, the result's `item` is
+    None.
+    """
     label = group_labels.of(pod.labels, pod.annotations)
     kind = operators.registry().groups_by_key.get(label.key) if label is not None and not label.counted else None
     if label is None or kind is None or pod.group or group_labels.by_label(pod):
@@ -30,7 +34,7 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | Non
 
 
 def named_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
-    """Return the PodGroup that has the minimum of a pod's group, by any key; None where there is none to read."""
+    """Return the other scheduler's PodGroup that a pod references by any supported label or annotation, or None."""
     for label, kind in operators.registry().groups_by_label.items():
         if name := pod.labels.get(label):
             return kind(pod.namespace, name, objects.get(kind.watch.kind, pod.namespace, name))
@@ -38,13 +42,13 @@ def named_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup
 
 
 def all_named_by(members: Sequence[pods.Pod], objects: outlines.Objects) -> list[group_objects.PodGroup]:
-    """Return those of some pods, by name."""
+    """Return the distinct PodGroups of other schedulers that the pods reference, sorted by name."""
     one_of_each = {group_labels.name_of(pod): pod for pod in members}
     return [group for _, pod in sorted(one_of_each.items()) if (group := named_by(pod, objects))]
 
 
 def linked(pod: pods.Pod, objects: outlines.Objects) -> list[str]:
-    """Return the groups that start together with a pod's, its own too; empty if that is only one."""
+    """Return the names of all groups that must start together with a pod's group, including it, or [] if it is unlinked."""
     return next(filter(None, (each.linked(pod, objects) for each in operators.registry().schedulers)), [])
 
 
@@ -55,19 +59,22 @@ def check(group: group_objects.PodGroup) -> None:
 
 
 def closed_queue(members: Iterable[pods.Pod], objects: outlines.Objects) -> str:
-    """Say for which closed queue some pods wait; "" for none."""
+    """Describe a queue that the pods' PodGroups use and that is not open, or return "" if there is none."""
     groups = (of(pod, objects) for pod in members)
     return next(filter(None, (group.closed_queue() for group in groups if group and group.item)), "")
 
 
 def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, str]:
-    """Return by UID what pods have to keep of their PodGroups; the copy of a pod loses what its original has kept."""
+    """Return, by pod UID, the `names.PLANNED_GROUP` annotation that preserves the PodGroup's settings after its deletion.
+
+    A value that a pod inherited by being copied from another pod is overwritten.
+    """
     pairs = zip(members, _last_known(members, objects), strict=True)
     return {pod.uid: text for pod, group in pairs if (text := _terms(pod, group))}
 
 
 def outdated(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[tuple[pods.Pod, str]]:
-    """Yield the released pods that have not kept what their PodGroup says now, each with its new terms."""
+    """Yield (pod, new annotation value) for ungated pods whose saved PodGroup settings no longer match the PodGroup."""
     for pod in members:
         group = of(pod, objects) if pod.released and not (pod.gone or pod.deleting) else None
         if group and group.item and (text := _terms(pod, group)) != pod.annotations.get(names.PLANNED_GROUP, ""):
@@ -80,7 +87,7 @@ def _terms(pod: pods.Pod, group: group_objects.PodGroup | None) -> str:
 
 
 def _lasting(parts: JsonObject, group: group_objects.PodGroup) -> JsonDict:
-    """Return the entries of ``spec``, ``labels`` and ``annotations`` that outlast a PodGroup."""
+    """Extract the ``spec``, ``labels`` and ``annotations`` entries that still apply after a PodGroup is deleted."""
     kept: JsonDict = {}
     protecting = (key for each in operators.registry().schedulers for key in each.protection_keys)
     lasting = (names.TENANT, names.PREEMPTIBLE, *protecting)
@@ -91,7 +98,7 @@ def _lasting(parts: JsonObject, group: group_objects.PodGroup) -> JsonDict:
 
 
 def _kept_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
-    """Return the deleted PodGroup of a pod as that has kept it; None for one that exists, and without terms that can be read."""
+    """Reconstruct a pod's deleted PodGroup from its annotation. Return None if the group exists or nothing valid was saved."""
     group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations and pod.released else None
     if group is None or group.item is not None:
         return None
@@ -104,14 +111,14 @@ def _kept_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup
 
 
 def _last_known(members: Sequence[pods.Pod], objects: outlines.Objects) -> list[group_objects.PodGroup | None]:
-    """Return the PodGroup of each pod; one that is gone is as the newest of its pods has kept it."""
+    """Return each pod's PodGroup. A deleted group is reconstructed from the annotation of its newest pod."""
     orphans = {(pod.created, pod.name): gone for pod in members if (gone := _kept_by(pod, objects))}
     kept = {gone.name: gone for _, gone in sorted(orphans.items())}
     return [group and kept.get(group.name, group) for group in (of(pod, objects) for pod in members)]
 
 
 def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> str:
-    """Return the tenant on which the PodGroups of some pods agree, or the queues of those without one; "" for none."""
+    """Return the tenant named by the pods' PodGroups, or else by their queue labels. Return "" unless there is exactly one."""
     named, members = set(), list(members)
     for pod, group in zip(members, _last_known(members, objects), strict=True):
         if group and group.item and (group.has_queue or group.tenant(objects)):
@@ -123,33 +130,37 @@ def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonOb
 
 
 def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:
-    """Return the least priority of some pods, each with that of its PodGroup if it has one; None if no PodGroup has."""
+    """Return the lowest priority among the pods, with a PodGroup's PriorityClass overriding its pods' own.
+
+    Return None if no PodGroup has a PriorityClass.
+    """
     classes = [_priority_class(pod, objects) for pod in members]
     pairs = zip(members, classes, strict=True)
     return min(own["value"] if own else pod.priority for pod, own in pairs) if any(classes) else None
 
 
 def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether the classes of the PodGroups of some pods let others be evicted for them."""
+    """Return whether the pods may preempt: none of their PodGroups has a PriorityClass with ``preemptionPolicy: Never``."""
     return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
 
 
 def preempts_only_to_minimum(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether some pods name a PodGroup that preempts and reclaims only until it has its minimum."""
+    """Return whether any of the pods is in a PodGroup that may preempt or reclaim only to reach its minimum."""
     return any((group := of(pod, objects)) and group.preempts_only_to_minimum for pod in members)
 
 
 def cooldown_ends(members: Iterable[pods.Pod]) -> float:
-    """Return the time of the wall clock until which some pods that have just started are not preempted; 0 for none."""
+    """Return the Unix time until which recently started pods are protected from preemption, or 0 without a cooldown."""
     running = (pod for pod in members if pod.phase == "Running" and pod.started and not pod.deleting)
     periods = ((pod, each.cooldown_s(pod)) for pod in running for each in operators.registry().schedulers)
     return max((timestamps.seconds(pod.started) + period_s for pod, period_s in periods if period_s > 0), default=0.0)
 
 
 def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float:
-    """Return the time of the wall clock at which the preemption delay of some pods ends; 0 where they have none.
+    """Return the Unix time from which the pods may preempt others, or 0 if they have no preemption delay.
 
-    It counts from the oldest pod. So it outlasts a restart of the scheduler, and begins again after an eviction.
+    The delay counts from the oldest pod's creation, so it survives a scheduler restart and starts again after an
+    eviction.
     """
     living = (pod for pod in members if pod.created and not (pod.gone or pod.deleting))
     first = min(living, key=lambda pod: pod.created, default=None)
@@ -160,20 +171,23 @@ def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float
 
 
 def grace_s(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> float:
-    """Return for how long the gang of some pods may not be evicted because it has lost pods; infinite for good."""
+    """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
     members = list(members)
     return max(each.grace_s(members, objects, owner) for each in operators.registry().schedulers)
 
 
 def protects(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING, owner: JsonObject | None = None) -> bool:
-    """Return whether a pod, an owner or its PodGroup forbids its eviction in another scheduler's words; Muster's come first."""
+    """Return whether another scheduler's setting on a pod, its owner or its PodGroup forbids evicting the pod.
+
+    Muster's own `names.PREEMPTIBLE` annotation takes precedence.
+    """
     if (gone := _kept_by(pod, objects)) and outlines.annotations(gone.item or {}).get(names.PREEMPTIBLE) == "false":
-        return True  # while the PodGroup exists, this is read as on any owner
+        return True  # an existing PodGroup's annotation is read like any owner's
     return _is_forbidden(pod, objects, owner, group_labels.protects)
 
 
 def guarantees(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> bool:
-    """Return whether a pod is protected in a way that also forbids it to borrow quota."""
+    """Return whether a pod is marked non-preemptible in a way that also forbids it to borrow quota."""
     return _is_forbidden(pod, objects, owner, group_labels.guarantees)
 
 
@@ -193,9 +207,10 @@ def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | No
 
 
 def kept_priorities(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[int]:
-    """Yield the priorities that placed pods have kept of deleted PodGroups.
+    """Yield the priorities of deleted PodGroups, as saved in the annotations of placed pods.
 
-    Whoever may write a pod can forge them. So they only shield a gang from eviction, as its own annotation could.
+    Anyone who can edit a pod can forge them. They are therefore only used to protect a gang from eviction, which its
+    own annotation could do too.
     """
     for pod in members:
         if (gone := _kept_by(pod, objects)) and (kept := gone.priority_class(objects)):
@@ -203,5 +218,5 @@ def kept_priorities(members: Iterable[pods.Pod], objects: outlines.Objects) -> I
 
 
 def read_class(item: dict[str, Any]) -> JsonDict:
-    """Project a PriorityClass to what it gives a gang."""
+    """Extract the value and preemption policy of a PriorityClass."""
     return {"value": int(item.get("value") or 0), "preemptionPolicy": item.get("preemptionPolicy")}

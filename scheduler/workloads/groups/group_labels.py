@@ -1,7 +1,8 @@
-"""The group that a pod names in the way of another scheduler, and how many pods it says the group needs.
+"""Reads a pod's group name and group minimum from the labels and annotations of other schedulers.
 
-Early coscheduling, Koordinator, Armada and YuniKorn have that number on pods. Volcano, kube-batch and KAI have it in a PodGroup
-of their own (`batch_pod_groups`). Without one, a pod or its owner has the labels from which Volcano or KAI would make it.
+Early coscheduling, Koordinator, Armada and YuniKorn put the minimum on the pods. Volcano, kube-batch and KAI put it in
+their own PodGroups (`batch_pod_groups`). Without a PodGroup, the pod or its owner has the labels from which Volcano or
+KAI would create one.
 """
 
 import re
@@ -16,18 +17,18 @@ Entries = Mapping[str, str]
 
 
 LEADERS = ("master", "chief", "launcher", "leader", "driver", "head")
-"""With one of these words ends the task of a pod without which the others of its group can't work."""
+"""Task name suffixes that identify a leader, without which the other pods of a group cannot work."""
 
 FRAMEWORKS = ("mpi", "ray", "spark", "flink", "tf", "torch", "pytorch", "horovod", "paddle", "xgboost", "jax", "job")
-"""Such a word may follow one of these without a dash, as in Volcano's example ``mpimaster``."""
+"""Prefixes that may precede a leader suffix without a dash, as in Volcano's example ``mpimaster``."""
 
 LEADING = re.compile(rf"(?<![a-z])(?:{'|'.join(FRAMEWORKS)})?(?:{'|'.join(LEADERS)})$")
 
 
 def of(labels: Entries, notes: Entries) -> group_objects.GroupLabel | None:
-    """Return the group of a pod or template; None for none, and for a group that needs only one pod."""
+    """Return the pod group declared in labels or annotations (`notes`), or None if there is none or it needs only one pod."""
     known = operators.registry()
-    if known.scheduler_keys.isdisjoint(labels) and known.scheduler_keys.isdisjoint(notes):  # as most pods of a cluster
+    if known.scheduler_keys.isdisjoint(labels) and known.scheduler_keys.isdisjoint(notes):  # true for most pods
         return None
     for key in known.name_keys:
         if name := labels.get(key) or notes.get(key):
@@ -39,23 +40,23 @@ def of(labels: Entries, notes: Entries) -> group_objects.GroupLabel | None:
 
 
 def by_label(pod: pods.Pod) -> str:
-    """Return the name in a pod's `BatchScheduler.group_label`; "" for none."""
+    """Return the PodGroup name in a pod's `BatchScheduler.group_label` label, or ""."""
     return next(filter(None, map(pod.labels.get, operators.registry().groups_by_label)), "")
 
 
 def name_of(pod: pods.Pod) -> str:
-    """Return the name of the one group of another scheduler that a pod is in."""
+    """Return the name of the other scheduler's pod group that a pod belongs to, or ""."""
     return by_label(pod) or named(pod.labels, pod.annotations)
 
 
 def counted(labels: Entries, notes: Entries) -> str:
-    """Return the name of a group whose pods say how many it needs; "" for none."""
+    """Return the pod group's name if its minimum is declared on the pods themselves, else ""."""
     label = of(labels, notes)
     return label.name if label is not None and label.counted else ""
 
 
 def named(labels: Entries, notes: Entries) -> str:
-    """Return the name of a group whose pods say how many it needs, or whose PodGroup may say it; "" for none."""
+    """Return the pod group's name if its minimum is declared on the pods or may come from a PodGroup object, else ""."""
     label = of(labels, notes)
     return (
         label.name if label is not None and (label.counted or label.key in operators.registry().groups_by_key) else ""
@@ -63,12 +64,9 @@ def named(labels: Entries, notes: Entries) -> str:
 
 
 def least(pod: pods.Pod) -> int | None:
-    """Return how many pods a pod says its group needs; of YuniKorn's pods only the first has to say it.
+    """Return the group minimum that a pod declares, or None. Raise `BadInput` if it is malformed.
 
-    Raises
-    ------
-    BadInput
-        That can't be read.
+    With YuniKorn, only a group's first pod has to declare it.
     """
     if (written := _minimum(pod.labels, pod.annotations)) is not None:
         return outlines.written(written[1], f"pod {pod.key}", field(pod, written[0]), least=0)
@@ -76,13 +74,10 @@ def least(pod: pods.Pod) -> int | None:
 
 
 def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | None:
-    """Return the minimum of a gang, less the pods `beside` it that have their place; None where no pod says it.
+    """Return the group minimum declared on the pods, minus the group's placed pods in other gangs (`beside`).
 
-    Where pods differ, the largest number counts, and that of the newest pod once the gang has started.
-
-    Raises
-    ------
-    BadInput
+    If the pods disagree, the largest value wins, or the newest pod's once the gang has started. Return None if no pod
+    declares a minimum, and raise `BadInput` if one is malformed.
     """
     living = [pod for pod in members if not pod.gone]
     said = {pod.uid: number for pod in (*(living or members), *beside) if (number := least(pod)) is not None}
@@ -94,7 +89,7 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
 
 
 def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
-    """Say how the minimums differ that the pods of a group carry, `among` those that name it; "" if they agree."""
+    """Return a message if the pods of `group` in `among` declare different minimums, else ""."""
     said = sorted(
         (int(written[1]), pod.name, written[0])
         for pod in among
@@ -111,17 +106,20 @@ def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
 
 
 def field(pod: pods.Pod, key: str) -> str:
-    """Return where a pod has a key, for messages."""
+    """Return the field path of a pod's label or annotation, for error messages."""
     return f"metadata.{'labels' if key in pod.labels else 'annotations'}[{key}]"
 
 
 def written_name(labels: Entries, notes: Entries) -> str:
-    """Return the name that stands beside a written minimum, also where the pod starts alone; "" for none."""
+    """Return the group name under any `BatchScheduler.name_keys` key, even if the group needs only one pod, or ""."""
     return next(filter(None, (labels.get(key) or notes.get(key) for key in operators.registry().name_keys)), "")
 
 
 def carriers(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> list[JsonObject]:
-    """Return the objects whose labels hold for a pod, the outermost first; the pod of a template knows no `owner` itself."""
+    """Return the objects whose labels and annotations apply to a pod: its owners, outermost first, and then the pod.
+
+    Pass `owner` for a pod built from a template, which has no owner reference.
+    """
     above = (objects.get(each.kind, pod.namespace, each.owner_name(pod)) for each in operators.owning(pod))
     return [*filter(None, (owner, *above)), _as_item(pod)]
 
@@ -131,7 +129,7 @@ def _as_item(pod: pods.Pod) -> JsonObject:
 
 
 def value(items: Sequence[JsonObject], key: str) -> str | None:
-    """Return a label or annotation of the first object that has it; as in Volcano, an annotation comes before a label."""
+    """Return the value of `key` on the first object that has it. As in Volcano, an annotation overrides a label."""
     for item in items:
         for entries in (outlines.annotations(item), outlines.labels(item)):
             if key in entries:
@@ -140,18 +138,21 @@ def value(items: Sequence[JsonObject], key: str) -> str | None:
 
 
 def queues(items: Sequence[JsonObject]) -> dict[str, str]:
-    """Return the queues that the `carriers` of a pod name, by the key that does."""
+    """Return the non-default queue names that a pod and its owners declare, keyed by label or annotation."""
     every = (each.queue(items) for each in operators.registry().schedulers)
     return {key: queue for key, queue in every if queue and queue not in group_objects.DEFAULT_QUEUES}
 
 
 def turn(pod: pods.Pod) -> outlines.Turn:
-    """Return how early a pod of a group gets its rank: the last ranks start last, and leave first."""
+    """Return the sort key for ranking a group's pods: higher priority first, then leaders, then non-preemptible pods.
+
+    The last ranks start last and are evicted first.
+    """
     return -pod.priority, not leads(pod), not is_protected(pod)
 
 
 def leads(pod: pods.Pod) -> bool:
-    """Return whether the operator of a pod calls it a master, a head or the like: the others can't work without it."""
+    """Return whether a pod's task label makes it a leader, such as a master or head, that the other pods depend on."""
     tasks = (entries.get(key) for key in operators.registry().task_labels for entries in (pod.labels, pod.annotations))
     return any(task and LEADING.search(task.lower()) for task in tasks)
 
@@ -162,17 +163,20 @@ def is_protected(pod: pods.Pod) -> bool:
 
 
 def protects(item: JsonObject) -> bool:
-    """Return whether an object forbids the eviction of its pods."""
+    """Return whether an object has another scheduler's label or annotation that forbids evicting its pods."""
     return any(each.protects(item) for each in operators.registry().schedulers)
 
 
 def guarantees(item: JsonObject) -> bool:
-    """Return whether it does so in a way that also forbids them to borrow quota."""
+    """Return whether an object marks its pods non-preemptible in a way that also forbids them to borrow quota."""
     return any(each.guarantees(item) for each in operators.registry().schedulers)
 
 
 def _minimum(labels: Entries, notes: Entries) -> tuple[str, str] | None:
-    """Return key and text of a written minimum; Koordinator takes that of one project beside the name of another."""
+    """Return the (key, value) of the first label or annotation that declares a group minimum, or None.
+
+    All schedulers' keys are tried, because Koordinator accepts one project's minimum with another's group name.
+    """
     minimums = (
         (key, entries[key])
         for key in operators.registry().minimum_keys

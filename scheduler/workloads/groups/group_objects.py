@@ -1,4 +1,4 @@
-"""What the PodGroups of other schedulers have in common; each `BatchScheduler` has a subclass for its own fields."""
+"""The base class for other schedulers' PodGroups. Each `BatchScheduler` subclasses it for its own fields."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -12,21 +12,21 @@ from scheduler.workloads import outlines, topology_requests, watched_kinds, well
 from scheduler.workloads.groups import task_minimums
 
 DEFAULT_QUEUES = ("default", "default-queue", "root.default")
-"""The queues that operators write where users name none."""
+"""The queue names that operators fill in when the user specifies none."""
 
 OWN_WORDS = (names.ROLE, names.RANK, *topology_requests.KEYS)
-"""Annotations by which users have said in Muster's words where the pods are to each other."""
+"""Annotations with which users set roles, ranks or topology directly for Muster."""
 
 SYSTEM_CLASSES = "system-"
-"""Clusters keep these classes from users by a ResourceQuota, which sees only pods."""
+"""The prefix of system PriorityClasses. Clusters restrict these with ResourceQuotas, which do not cover PodGroups."""
 
 UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 AMOUNT = re.compile(rf"([0-9]{{1,10}}(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(UNITS_S)})")
-"""A part of a duration of Go, such as ``1h30m``."""
+"""Matches one number and unit in a Go duration such as ``1h30m``."""
 
 LONGEST_S = 2**63 / 1e9
-"""Go refuses longer durations."""
+"""The longest duration that Go can parse."""
 
 
 class GroupLabel(NamedTuple):
@@ -35,26 +35,26 @@ class GroupLabel(NamedTuple):
     key: str
     name: str
     counted: bool
-    """The pods of the group say how many it needs."""
+    """Whether the group's minimum is declared on its pods."""
     alone: bool = False
-    """It needs only one pod, and so is no gang."""
+    """Whether the group needs only one pod, and is therefore not a gang."""
 
 
 @dataclass(frozen=True, slots=True)
 class PodGroup:
-    """A PodGroup that a pod names; `item` is None while it does not exist."""
+    """Another scheduler's PodGroup that a pod references. `item` is None while the object does not exist."""
 
     watch: ClassVar[watched_kinds.WatchedKind[JsonObject]]
     has_queue: ClassVar[bool] = True
-    """Its kind has a field for the queue."""
+    """Whether this kind of PodGroup has a queue field."""
     parts_field: ClassVar[str] = ""
-    """The field that lists its subgroups."""
+    """The spec field that lists the subgroups."""
     task_noun: ClassVar[str] = "task"
     lasting_fields: ClassVar[tuple[str, ...]] = ("queue", "priorityClassName")
-    """These hold for its pods also after it is deleted."""
+    """Spec fields that still apply to the pods after the PodGroup is deleted."""
     preempts_only_to_minimum: ClassVar[bool] = False
     podless_advice: ClassVar[str] = ""
-    """The Event for one that has neither pods nor a verdict of its scheduler; "" if no operator waits for that."""
+    """The Event message for a PodGroup with no pods and no scheduler-written status. "" if no operator waits for one."""
 
     namespace: str
     name: str
@@ -63,65 +63,67 @@ class PodGroup:
 
     @property
     def where(self) -> str:
-        """Return it as users call it."""
+        """Return ``PodGroup namespace/name``, for messages."""
         return f"PodGroup {self.namespace}/{self.name}"
 
     @property
     def spec(self) -> JsonObject:
-        """Return its spec, empty for none."""
         return (self.item or {}).get("spec") or {}
 
     @property
     def reference(self) -> pods.Owner:
-        """Return it as an owner; it has to exist."""
+        """Return an owner reference to the PodGroup, which must exist."""
         return outlines.owner_of(self.item or {}, self.watch.api_version, "PodGroup")
 
     @property
     def level(self) -> str:
-        """Return the node label of which all its pods have to share a value, "" for none."""
+        """Return the topology key within one domain of which all the group's pods must run, or ""."""
         return ""
 
     @property
     def queue(self) -> str:
-        """Return the queue that it names; "" for none, and for the one that operators write where users name none."""
+        """Return ``spec.queue``, or "" if it is unset or is one of the default queues."""
         queue = str(self.spec.get("queue") or "")
         return "" if queue in DEFAULT_QUEUES else queue
 
     @property
     def is_protected(self) -> bool:
-        """Return whether a field forbids the eviction of its pods."""
+        """Return whether the PodGroup's spec forbids evicting its pods."""
         return False
 
     def tenant(self, objects: outlines.Objects) -> str:
-        """Return the tenant of its label, else its queue if the quotas name such a tenant; "" for neither."""
+        """Return the PodGroup's tenant label, else its queue name if a tenant of that name has a quota, else ""."""
         has_quota = bool(self.queue) and objects.has_quota(self.queue)
         return outlines.labels(self.item or {}).get(names.TENANT) or (self.queue if has_quota else "")
 
     def priority_class(self, objects: outlines.Objects) -> JsonObject | None:
-        """Return the PriorityClass that it names; None for none, and for one that is not there or is Kubernetes' own."""
+        """Return the PodGroup's PriorityClass, or None if it is unset, missing or a system class."""
         name = str(self.spec.get("priorityClassName") or "")
         return (
             objects.get(well_known.PRIORITY_CLASS, "", name) if name and not name.startswith(SYSTEM_CLASSES) else None
         )
 
     def awaits_verdict(self) -> bool:
-        """Return whether its owner is known to create no pods before that verdict."""
+        """Return whether the PodGroup's owner creates no pods until a scheduler has admitted the group in its status."""
         return False
 
     def closed_queue(self) -> str:
-        """Say for which closed queue its pods wait; "" for none."""
+        """Describe the PodGroup's queue if it is not open, or return ""."""
         return ""
 
     def required(self, members: Iterable[pods.Pod]) -> str:
-        """Return the level of its gang."""
+        """Return the topology level that the whole gang requires, or ""."""
         return self.level
 
     def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, outlines.Neighbours]:
-        """Return by UID the subgroups with a level that some pods are in; none where these have a topology or ranks."""
+        """Return, by pod UID, the subgroup and topology level that each pod must share with other pods.
+
+        The result is empty if the pods set their own topology or ranks.
+        """
         return {}
 
     def least(self) -> int:
-        """Return how many pods it needs. This and the other questions about its spec raise `BadInput`."""
+        """Return the group's minimum pod count. Like the other spec accessors, raise `BadInput` for an invalid spec."""
         return max(1, self._written())
 
     def tasks(self) -> dict[str, int]:
@@ -137,32 +139,32 @@ class PodGroup:
         return any(self.tasks().values())
 
     def needs(self, members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> tuple[int, task_minimums.Tasks | None]:
-        """Return its minimum and its tasks, given its pods in this gang and in others."""
+        """Return the group's total minimum and per-task minimums. `beside` lists its pods that belong to other gangs."""
         minimums = self.tasks()
         return self.least(), task_minimums.Tasks(
             self.task_noun, minimums, self.task_of, plain=True
         ) if minimums else None
 
     def was_satisfied(self, members: Iterable[pods.Pod]) -> bool:
-        """Return whether it needs its minimum only once, and has had it."""
+        """Return whether the group's minimum applies only once and has already been reached."""
         return False
 
     def stale(self, members: Iterable[pods.Pod]) -> dict[str, list[pods.Pod]]:
-        """Return the placed pods of each subgroup that is below its minimum, and that the group does not need."""
+        """Return the placed pods of each optional subgroup that has fallen below its minimum."""
         return {}
 
     def selecting(self) -> set[str]:
-        """Return the labels by which it tells its subgroups apart."""
+        """Return the label keys that assign pods to subgroups."""
         return set()
 
     def unread(self, planned: bool, members: Sequence[pods.Pod] = ()) -> Iterator[str]:
-        """Yield the fields that have no effect; `planned` is whether its pods, the `members`, are planned as this group."""
+        """Yield the paths of the spec fields that Muster ignores. `planned` means that this group defines its pods' gang."""
         for key, value in sorted(self.spec.items()):
             if value and key != "minMember" and (key != "queue" or self.queue):
                 yield from self._unread_field(key, value, planned, members)
 
     def remedy(self, fields: Sequence[str]) -> str:
-        """Say after a semicolon what makes some `unread` fields of a planned group effective; "" if nothing does."""
+        """Return a message suffix ("; ...") on how to make the ignored `fields` take effect, or ""."""
         return ""
 
     def _unread_field(self, key: str, value: Any, planned: bool, members: Sequence[pods.Pod]) -> Iterator[str]:
@@ -178,7 +180,7 @@ class PodGroup:
 
 
 class Source(NamedTuple):
-    """A pod with its `group_labels.carriers`, and the PodGroup that it names by a `BatchScheduler.group_keys`."""
+    """The sources of a pod's scheduling settings: the pod, its owners (`group_labels.carriers`) and its PodGroup."""
 
     pod: pods.Pod
     carriers: Sequence[JsonObject]
@@ -186,12 +188,12 @@ class Source(NamedTuple):
 
     @property
     def items(self) -> list[JsonObject]:
-        """Return all objects whose labels and annotations hold for the pod."""
+        """Return all objects whose labels and annotations apply to the pod."""
         return [*self.carriers, (self.group and self.group.item) or {}]
 
 
 def watch(api_version: str, kind: str, alias: str) -> watched_kinds.WatchedKind[JsonObject]:
-    """Return the watch of a scheduler's PodGroups."""
+    """Build the optional watch for another scheduler's PodGroups."""
     (group, version), purpose = api_version.split("/"), "The pods that name one are a gang."
     affects = watched_kinds.Affects.LABELLED
     return watched_kinds.WatchedKind(
@@ -200,7 +202,10 @@ def watch(api_version: str, kind: str, alias: str) -> watched_kinds.WatchedKind[
 
 
 def without_status(item: dict[str, Any]) -> JsonDict:
-    """Project a PodGroup to what users write, and whether a scheduler has judged it: that may write every second."""
+    """Reduce a PodGroup to its metadata, its spec and a `judged` flag that shows whether a scheduler has processed it.
+
+    The status itself is dropped, because a scheduler may rewrite it every second.
+    """
     kept = {key: value for key, value in item["metadata"].items() if key not in ("resourceVersion", "managedFields")}
     status = item.get("status") or {}
     judged = bool(status.get("conditions")) or status.get("phase") not in (None, "", "Pending")
@@ -208,12 +213,12 @@ def without_status(item: dict[str, Any]) -> JsonDict:
 
 
 def has_level(notes: Mapping[str, str]) -> bool:
-    """Return whether annotations require a level in the words of Muster or Kueue."""
+    """Return whether the annotations include Muster's or Kueue's required topology level."""
     return names.REQUIRED_LEVEL in notes or well_known.KUEUE_REQUIRED in notes
 
 
 def duration_s(text: object) -> float | None:
-    """Return a duration of Go in seconds; None for anything else, which KAI and Volcano ignore."""
+    """Parse a Go duration into seconds. Return None for an invalid value, which KAI and Volcano ignore."""
     if not isinstance(text, str):
         return None
     amounts = text[1:] if text.startswith(("-", "+")) else text

@@ -1,4 +1,4 @@
-"""The gang of a group that has a minimum but no size: the pods that exist, from the minimum on, and each that comes later."""
+"""Builds the gang of a pod group that has a minimum but no fixed size. The gang grows as more pods are created."""
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -19,7 +19,7 @@ def of_any_pods(
     keeps: bool = False,
     edited: bool = True,
 ) -> outlines.GangOutline:
-    """Return the gang of a group that says only a sum, as `grown` does, with the tasks that its pods show."""
+    """Describe the gang of a group that declares only a total minimum, as `grown` does, adding tasks inferred from its pods."""
     members, least, tasks = settled(members, least)
     return task_minimums.applied(grown(identity, members, where, least, keeps, edited), tasks)
 
@@ -32,23 +32,22 @@ def grown(
     keeps: bool = False,
     edited: bool = True,
 ) -> outlines.GangOutline:
-    """Return the gang of the pods that exist, at least so many; those that succeeded have done their part.
+    """Describe the gang of a group's existing pods, with the minimum `least`. Succeeded pods count toward the minimum.
 
-    A group that ran with its minimum needs none any more where fewer pods live: some may have ended and be gone, or the
-    group was made smaller. With enough of them, those that wait start together up to the minimum. Pods that run within
-    the minimum stay needed: the group gives up none of them for another gang.
+    Once a group has run, the minimum is waived while fewer pods exist, because pods may have finished and been deleted,
+    or the group was scaled down. With enough pods, waiting ones start together up to the minimum. Running pods within
+    the minimum are never preempted individually.
 
     Parameters
     ----------
     keeps : bool
-        It needs so many living pods at any time.
+        The group needs `least` unfinished pods at all times.
     edited : bool
-        The minimum may be another one than when the group was made. If it was raised above what ever ran, new pods wait for
-        each other.
+        The minimum is mutable. If it was raised above the size that last ran, new pods wait for each other.
     """
     members = latest_run(members, lambda _: least)
     placed = [pod for pod in members if pod.node and names.PLANNED_RANK in pod.annotations and not pod.finished]
-    beside = sum(bool(pod.node) and names.PLANNED_RANK not in pod.annotations for pod in members)  # without devices
+    beside = sum(bool(pod.node) and names.PLANNED_RANK not in pod.annotations for pod in members)  # deviceless pods
     ran = max(map(planned_size, placed), default=0)
     raised = edited and 0 < ran < least - beside
     living = sum(not member.gone for member in members)
@@ -64,7 +63,7 @@ def grown(
 def rest(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], where: str, least: int, done: int
 ) -> outlines.GangOutline:
-    """Return the gang of a group that has `done` so many pods of its minimum."""
+    """Describe the gang of a group in which `done` pods already count toward the minimum `least`."""
     seated = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_labels.turn(pod)) for pod in members)
     part = replace(mixed_role(where, seated, max(disruptions.places(members, least), least - done)), grows=True)
     needed = max(1, least - done, min(least, disruptions.running(members)))
@@ -72,16 +71,16 @@ def rest(
 
 
 def below(least: int, members: Sequence[pods.Pod]) -> int:
-    """Return by how many pods the latest run of a group is below a minimum."""
+    """Return how many pods the group's current run lacks to reach the minimum `least`. Succeeded pods count."""
     members = latest_run(members, lambda _: least)
     return max(0, least - sum(not member.gone or outlines.has_succeeded(member) for member in members))
 
 
 def latest_run(members: Sequence[pods.Pod], size_of: Callable[[pods.Pod], int]) -> Sequence[pods.Pod]:
-    """Return the pods without those of former runs: platforms keep them, and name the next gang as the last one.
+    """Filter out the succeeded pods of earlier runs, which platforms keep while reusing the gang's name.
 
-    A run is over where as many pods as its gang had succeeded before the first pod that lives was made. Fewer are of the
-    latest run, of which a pod is made again.
+    An earlier run is a full gang's worth of pods that succeeded before the oldest unfinished pod was created. Any
+    remainder belongs to the current run, in which a pod is being recreated.
     """
     began = min((pod.created for pod in members if not pod.gone), default="")
     done: dict[int, list[str]] = defaultdict(list)
@@ -93,29 +92,33 @@ def latest_run(members: Sequence[pods.Pod], size_of: Callable[[pods.Pod], int]) 
 
 
 def planned_size(pod: pods.Pod) -> int:
-    """Return how many pods the group had when a pod was placed, 0 for one that an older release has placed."""
+    """Return the group size recorded on a pod when it was placed, or 0 if an older Muster version recorded none."""
     text = pod.annotations.get(names.PLANNED_SIZE, "")
     return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 0
 
 
 def eldest(members: Sequence[pods.Pod]) -> pods.Owner:
-    """Return the pod with which the record of a group goes that no object stands for."""
+    """Return an owner reference to the oldest pod, which owns the GangPlacement of a group that has no API object."""
     return as_owner(min(members, key=lambda pod: (pod.created, pod.name))) if members else pods.Owner()
 
 
 def as_owner(pod: pods.Pod) -> pods.Owner:
-    """Return the pod itself as an owner: the placement of a standalone pod goes with it."""
+    """Return an owner reference to the pod, so that its GangPlacement is deleted with it."""
     return pods.Owner("v1", "Pod", pod.name, pod.uid)
 
 
 def mixed_role(where: str, seated: tuple[outlines.IndexedPod, ...], count: int) -> outlines.RoleOutline:
-    """Return the pods of a group; those that succeeded keep their ranks, which no other pod gets."""
+    """Build one unnamed role for all pods of a group. The ranks of succeeded pods are not reused."""
     numbers = ranks.numbers_left((seat.pod for seat in seated), count)
     return outlines.RoleOutline("", where, range(len(numbers)), seated, numbered=False, full=count, numbers=numbers)
 
 
 def agreed_size(members: Sequence[pods.Pod], key: str, where: str) -> int:
-    """Return the size that all pods agree on."""
+    """Return the gang size in the pods' annotation `key`.
+
+    If the values differ, the newest pod wins in a started gang, and `BadInput` is raised otherwise. Without pods, raise
+    `NotYet`.
+    """
     pod_by_size: dict[int, pods.Pod] = {}
     for member in sorted(members, key=lambda pod: pod.name):
         pod_by_size.setdefault(written_size(member, key), member)
@@ -135,7 +138,7 @@ def agreed_size(members: Sequence[pods.Pod], key: str, where: str) -> int:
 
 
 def written_size(pod: pods.Pod, key: str) -> int:
-    """Return the size in an annotation of a pod. Raises `BadInput`."""
+    """Parse the gang size in a pod's annotation `key`. Raise `BadInput` if it is missing or malformed."""
     field = f"metadata.annotations[{key}]"
     number = outlines.written(pod.annotations.get(key), f"pod {pod.key}", field)
     if number is None:
@@ -154,7 +157,7 @@ def _any_index(pod: pods.Pod) -> int | None:
 def settled(
     members: Sequence[pods.Pod], least: int, tasks: task_minimums.Tasks | None = None
 ) -> tuple[Sequence[pods.Pod], int, task_minimums.Tasks | None]:
-    """Return the pods, the minimum and the tasks of a group's gang, with what the operators know of the pods."""
+    """Let every operator refine a group's needs, and return the resulting (member pods, minimum, tasks)."""
     needs = task_minimums.Needs(least, tasks=tasks)
     for operator in operators.registry().all:
         needs = operator.refine(members, needs)
@@ -162,5 +165,5 @@ def settled(
 
 
 def remaining(least: int, namespace: str, group: str, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
-    """Return a group's minimum less its pods that are placed as other gangs, such as a Job that reaches it by itself."""
+    """Return a group's minimum minus its pods that are already placed in other gangs, such as a separate Job. At least 1."""
     return max(1, least - sum(bool(pod.place) for pod in group_rules.beside(namespace, group, members, objects)))

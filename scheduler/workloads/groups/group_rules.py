@@ -1,6 +1,6 @@
-"""What kube-scheduler asks of the pods that name a PodGroup, whichever owner makes them a gang.
+"""The rules that kube-scheduler enforces for the pods of a native PodGroup, whichever owner defines their gang.
 
-It binds no pod of a group that breaks one of these rules. A plan for such pods would evict others for nothing.
+kube-scheduler binds no pod of a group that breaks a rule, so planning such pods would preempt others for nothing.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,15 +16,15 @@ Key = tuple[str, str, str]
 """Kind, namespace and name of a group."""
 
 LENIENT = "scheduling.k8s.io/v1alpha2"
-"""The PodGroups of Kubernetes 1.36, whose pods may have any priority."""
+"""The PodGroup API version of Kubernetes 1.36, which allows pods of any priority in one group."""
 
 
 DEEPEST = 8
-"""Levels that are climbed; the API has four."""
+"""The maximum number of parent groups to follow. The API allows four levels."""
 
 
 def top(pod: pods.Pod, objects: outlines.Objects) -> Key:
-    """Return the topmost group of a pod that names a PodGroup, whatever the policies are."""
+    """Return the key of the root of the group hierarchy above a pod's PodGroup, regardless of scheduling policies."""
     key = (well_known.POD_GROUP, pod.namespace, pod.group)
     for _ in range(DEEPEST):
         parent = _spec(key, objects).get("parentCompositePodGroupName")
@@ -35,47 +35,45 @@ def top(pod: pods.Pod, objects: outlines.Objects) -> Key:
 
 
 def key_of(pod: pods.Pod) -> str:
-    """Return the name of a pod's PodGroup, else what stands for another group with a minimum; "" for neither."""
+    """Return the index key of a pod's group: a native PodGroup's name, a prefixed name for other schedulers, or ""."""
     other = sigs(group_labels.by_label(pod))
     return pod.group or other or marked(group_labels.named(pod.labels, pod.annotations))
 
 
 def sigs(name: str) -> str:
-    """Return the `key_of` of a PodGroup that a `BatchScheduler.group_label` names."""
+    """Return the index key of a coscheduling PodGroup, which pods reference by label, or "" for an empty name."""
     return name and f"sigs/{name}"
 
 
 def marked(name: str) -> str:
-    """Return the `key_of` of a group of another scheduler; no PodGroup has a slash in its name."""
+    """Return the index key of another scheduler's group, or "" for an empty name. A slash rules out clashes with PodGroups."""
     return name and f"marked/{name}"
 
 
 def beside(namespace: str, group: str, members: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
-    """Return the living pods of a group that are of other gangs than some pods; they count for its minimum too."""
+    """Return a group's unfinished pods that are in other gangs than `members`. They also count toward its minimum."""
     gangs = objects.gangs_sharing(namespace, group)
     own = {pod.uid for pod in members} if gangs else set()
     return [pod for gang in gangs if own.isdisjoint(pod.uid for pod in gang) for pod in gang if not pod.finished]
 
 
 def has_parent(item: JsonObject, namespace: str, objects: outlines.Objects) -> bool:
-    """Return whether the group above a group exists, or none is named."""
+    """Return whether a group's parent CompositePodGroup exists. This is also true if it declares no parent."""
     parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
     return not parent or objects.get(well_known.COMPOSITE_POD_GROUP, namespace, parent) is not None
 
 
 def priority(item: JsonObject) -> int | None:
-    """Return the priority that a group gives its gang; None for one below another, whose pods have that of the topmost."""
+    """Return a group's ``spec.priority``, or None for a nested group, whose pods use the root group's priority."""
     spec = item.get("spec") or {}
     own: int | None = spec.get("priority")
     return None if spec.get("parentCompositePodGroupName") else own
 
 
 def check_alike(members: Iterable[pods.Pod], objects: outlines.Objects) -> None:
-    """Check that the pods below each topmost group agree with it and with each other, if one of them has no node.
+    """Raise `BadInput` if pods differ from their root group or each other in priority, preemption policy or scheduler.
 
-    Raises
-    ------
-    BadInput
+    Groups whose pods are all bound are not checked.
     """
     below: dict[Key, list[pods.Pod]] = {}
     for pod in members:
@@ -115,14 +113,14 @@ def _policy(pod: pods.Pod) -> str:
 
 
 def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> outlines.GangOutline:
-    """Return a gang with the level of the PodGroup that all its pods name, or all pods of one part and no others.
+    """Apply a native PodGroup's topology level to the gang if all pods are in it, or to a role that has its own PodGroup.
 
     Raises
     ------
     BadInput
-        The group names several levels.
+        A PodGroup has several topology constraints.
     """
-    if operators.of(outline.identity).native:  # its outline has the levels
+    if operators.of(outline.identity).native:  # the outline already includes the levels
         return outline
     named = [_named(part) for part in outline.parts]
 
@@ -143,7 +141,7 @@ def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> o
 
 
 def _named(part: outlines.RoleOutline) -> set[str]:
-    """Return the PodGroups that the pods of a part name, or else its template; "" stands for none."""
+    """Return the PodGroup names of a role's pods, or of its template if it has no pods. "" means no group."""
     return {seat.pod.group for seat in part.seated if not seat.pod.gone} or {of_template(part.template)}
 
 

@@ -1,6 +1,6 @@
-"""Gangs that have fewer pods than the group that they name needs: JobSets, or replicas of a LeaderWorkerSet, in one PodGroup.
+"""Handles gangs that are smaller than the minimum of a PodGroup they share, such as JobSets or LeaderWorkerSet replicas.
 
-Each stays a gang of its own, with its ranks and its topology. The control loop has them start together.
+Each remains a separate gang with its own ranks and topology. The control loop starts them together.
 """
 
 from collections import defaultdict
@@ -14,16 +14,16 @@ from scheduler.workloads.groups import batch_pod_groups, group_labels, group_rul
 def share(
     stages: Sequence[outlines.GangOutline], members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> observed_gangs.Share | None:
-    """Return what a gang that has not started needs of others; None for nothing.
+    """Return how many pods an unstarted gang needs from other gangs to reach its pod group's minimum, or None if none.
 
-    A gang that is annotated for Muster needs only what kube-scheduler insists on.
+    For a gang defined by Muster's annotations, only native PodGroups count, because kube-scheduler enforces them.
 
     Raises
     ------
     BadInput
-        A minimum can't be read.
+        A minimum is malformed.
     NotYet
-        A PodGroup of Volcano or KAI is not there, and may be for other gangs too.
+        A Volcano or KAI PodGroup that other gangs might share does not exist yet.
     """
     has_templates = operators.of(stages[0].identity).has_templates
     if not (has_templates or stages[0].identity.kind == identities.ANNOTATED) or any(pod.released for pod in members):
@@ -33,7 +33,7 @@ def share(
     for pod in living:
         if key := group_rules.key_of(pod) if has_templates else pod.group:
             named[key].append(pod)
-    # Pods that have succeeded, and those of later stages, may be of any of its groups.
+    # Succeeded pods and the pods of later stages could belong to any of the gang's groups.
     absent = max(0, sum(stage.full for stage in stages) - len(living))
     for key, several in sorted(named.items()):
         where, least = _minimum(stages[0].identity, several, objects)
@@ -45,7 +45,7 @@ def share(
 def _minimum(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> tuple[str, int]:
-    """Return the group of some pods as users call it, and its minimum; 0 where that is not known."""
+    """Return the display name and the minimum of the pods' group. The minimum is 0 if it is unknown."""
     first = members[0]
     if first.group:
         rule = outlines.gang_rule(objects.get(well_known.POD_GROUP, first.namespace, first.group) or {})

@@ -1,6 +1,6 @@
-"""Parts of a group that each have a minimum: tasks of Volcano, subgroups of KAI, task groups of YuniKorn, linked groups.
+"""Enforces minimums for parts of a group ("tasks"): Volcano tasks, KAI subgroups, YuniKorn task groups and linked groups.
 
-No task starts below its own minimum for the sake of another that has more pods.
+Surplus pods in one task never make up for a shortfall in another.
 """
 
 from collections import Counter
@@ -13,33 +13,33 @@ from scheduler.objects import pods
 from scheduler.workloads import outlines, ranks, topology_requests
 
 OF_ROLES = (names.ROLE, names.RANK, names.SEGMENT_SIZE, names.SPREAD_LEVEL, *topology_requests.KUEUE)
-"""Annotations that speak of a role as the user has made it. They would mean something else if tasks parted it."""
+"""Annotations that refer to a user-defined role. Splitting the role by task would change their meaning."""
 
 
 STALE = "SubgroupBelowMinimum"
-"""The reason for which the rest of a subgroup is evicted."""
+"""The eviction reason for the remaining pods of a subgroup that fell below its minimum."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tasks:
-    """What a group needs of each of its parts.
+    """The minimum pod count of each task or subgroup in a pod group.
 
     Attributes
     ----------
     noun : str
-        What its scheduler calls a part.
+        The other scheduler's word for a task, used in messages.
     of : callable
-        Returns the part of a pod, "" for none.
+        Returns a pod's task, or "".
     awaited : Mapping
-        Words for what a part waits for, where a number of pods would not be the whole truth.
+        Custom descriptions of what a task waits for, where a pod count would mislead.
     optional : frozenset of str
-        Parts without which the group may start.
+        Tasks that the group can start without.
     short : frozenset of str
-        Parts that the group does not need, and that lack pods for their minimums: those that exist are not in its gang.
+        Unneeded tasks that are below their minimums. Their pods are excluded from the gang.
     nouns : Mapping
-        What its scheduler calls those parts that are no `noun`.
+        Per-task overrides of `noun`.
     plain : bool
-        Whether each part is a number of pods and no more, so that replicas of Ray may divide it further.
+        Whether each task is just a pod count, so that it may be subdivided by Ray replica.
     """
 
     noun: str
@@ -53,24 +53,24 @@ class Tasks:
 
     @property
     def least(self) -> int:
-        """Return the sum of the minimums that the group needs."""
+        """Return the sum of the minimums of all non-optional tasks."""
         return sum(least for name, least in self.minimums.items() if name not in self.optional)
 
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """What a group needs to start.
+    """The requirements for a pod group to start.
 
     Attributes
     ----------
     least : int
-        Pods of its gang; 0 while that is not known.
+        The minimum number of pods in the gang, or 0 while it is unknown.
     awaited : str
-        What would tell it then.
+        Describes the object that must appear before the minimum can be determined.
     beside : Sequence of Pod
-        Pods of the group that are of other gangs.
+        The group's pods that belong to other gangs.
     is_missing : bool
-        Whether `awaited` is the PodGroup itself.
+        Whether the awaited object is the PodGroup itself.
     """
 
     least: int
@@ -82,7 +82,7 @@ class Needs:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """A family of subgroups: `least` of its subgroups have to start, and each starts with `size` pods."""
+    """A subgroup policy: at least `least` subgroups must start, and each needs `size` pods."""
 
     name: str
     size: int
@@ -90,7 +90,7 @@ class Policy:
 
 
 class Partitioned(Protocol):
-    """A group with tasks, and with subgroups that start whole; see `group_objects.PodGroup`."""
+    """The interface of a pod group with tasks and all-or-nothing subgroups. See `group_objects.PodGroup`."""
 
     def least(self) -> int: ...
     def tasks(self) -> dict[str, int]: ...
@@ -100,7 +100,7 @@ class Partitioned(Protocol):
 
 
 def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[pods.Pod] = ()) -> outlines.GangOutline:
-    """Return the outline of a group with its tasks; pods `beside` it count for theirs once they have a place."""
+    """Add per-task minimums to a group's gang outline. Placed pods of other gangs (`beside`) count toward their tasks."""
     if tasks is None or not tasks.minimums:
         return whole
     [part] = whole.parts
@@ -131,30 +131,39 @@ def _some_of(missing: int, least: int) -> str:
 
 
 def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> int:
-    """Return by how many pods the tasks of a group are below their minimums."""
+    """Return the total number of pods that a group's tasks lack to reach their minimums."""
     if tasks is None:
         return 0
     return (Counter(tasks.minimums) - Counter(map(tasks.of, counting(members, beside)))).total()
 
 
 def counting(members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> list[pods.Pod]:
-    """Return the pods that count for the minimums of a group."""
+    """Return the pods that count toward a group's minimums: unfinished or succeeded members, and placed pods in `beside`."""
     there = (pod for pod in members if not pod.gone or outlines.has_succeeded(pod))
     return [*(pod for pod in there if not _is_shed(pod)), *(pod for pod in beside if pod.place)]
 
 
 def _is_shed(pod: pods.Pod) -> bool:
-    """Return whether a pod ends as the rest of a subgroup. It has left its gang, or a replacement would start in its place."""
+    """Return whether a pod is terminating because its subgroup fell below its minimum.
+
+    Such a pod no longer counts as a gang member, because a replacement would otherwise start in its slot.
+    """
     return pod.deleting and pod.disrupted == STALE
 
 
 def has_started(pod: pods.Pod) -> bool:
-    """Return whether the subgroup of a pod has started; a pod without devices gets its node whether or not that has room."""
+    """Return whether a pod was ungated by a plan or is bound with devices, which shows that its subgroup has started.
+
+    A pod without devices is bound whether or not its subgroup fits.
+    """
     return pod.released or bool(pod.node and pod.has_devices)
 
 
 def _only_spare_wait(living: Sequence[pods.Pod], needs: Counter[str], tasks: Tasks) -> bool:
-    """Return whether pods wait that no task needs, and no others: they would take the room of a lost one."""
+    """Return whether device pods are waiting, and all of them are surplus to their tasks' minimums.
+
+    They would take the capacity that a lost pod's replacement needs.
+    """
     unmet = needs - Counter(tasks.of(pod) for pod in living if pod.place)
     waiting = {tasks.of(pod) for pod in living if pod.has_devices and not pod.place}
     return bool(waiting) and waiting.isdisjoint(unmet)
@@ -166,15 +175,11 @@ def of_policies(
     beside: Iterable[pods.Pod],
     sheds: bool = False,
 ) -> Tasks:
-    """Return the subgroups of a group, and the tasks of its other pods.
+    """Compute which subgroups and tasks of a group are required, and their minimums. An invalid spec raises `BadInput`.
 
-    Needed are those that have started, then those that lack the fewest pods, until ``minSubGroups``, ``minTaskMember``
-    and ``minMember`` are reached. A group that `sheds` needs no whole subgroup just for having started: it may leave for
-    another gang.
-
-    Raises
-    ------
-    BadInput
+    Started subgroups are required first, then the most complete ones, until ``minSubGroups``, ``minTaskMember`` and
+    ``minMember`` are met. With `sheds`, a complete subgroup is not required merely because it has started, so it can be
+    preempted on its own.
     """
     there = counting(members, beside)
     named = {pod.uid: group.subgroup_of(pod) for pod in there}
@@ -197,7 +202,7 @@ def of_policies(
         tasks[task_of[name]] -= count
 
     in_turn = sorted(policies, key=order)
-    if sheds:  # one of which only a part runs is of no use, so it leaves first
+    if sheds:  # a partly running subgroup is useless, so it is evicted first
         waiting = {of(pod) for pod in there if not has_started(pod)}
         in_turn.sort(key=lambda name: name in waiting)
     for name in in_turn:
@@ -213,7 +218,7 @@ def of_policies(
         take(name, max(0, min(has[name] - needed[name], tasks[task_of[name]] - others[task_of[name]])))
     awaited = {}
     for policy, count in (+wanted).items():
-        # Volcano's Jobs call a policy after its task.
+        # Volcano Jobs name each policy after its task.
         task = next((task_of[name] for name in in_turn if policies[name] == policy), policy.name)
         task_of[name := f"{policy.name} to come"] = task
         take(name, count * policy.size)
@@ -224,7 +229,7 @@ def of_policies(
     rest = {name: policy.size for name, policy in policies.items() if name not in needed}
     short = {name for name, size in rest.items() if has[name] < size}
     optional = {name: size for name, size in rest.items() if name not in short}
-    if (living := {of(pod) for pod in members if not pod.gone}) and living <= short:  # or the gang would count as ended
+    if (living := {of(pod) for pod in members if not pod.gone}) and living <= short:  # keep the gang non-empty
         needed[min(living)] = rest[min(living)]
         short.remove(min(living))
     minimums = {**+tasks, **needed, **optional}
@@ -233,11 +238,11 @@ def of_policies(
 
 
 def without_short(members: Sequence[pods.Pod], tasks: Tasks | None) -> Sequence[pods.Pod]:
-    """Return the pods of a group that are in its gang."""
+    """Return a group's pods without the pods of incomplete optional subgroups, including pods evicted for that reason."""
     members = [pod for pod in members if not _is_shed(pod)] or members
     return [pod for pod in members if tasks.of(pod) not in tasks.short] if tasks and tasks.short else members
 
 
 def may_part(pod: pods.Pod) -> bool:
-    """Return whether the task of a pod may become a role of its own."""
+    """Return whether a pod's task may be split into a separate role, because the pod has no role-related annotations."""
     return not any(key in pod.annotations for key in OF_ROLES)

@@ -1,4 +1,4 @@
-"""Sentences about the labels, annotations and PodGroup fields for other schedulers that have no effect on a gang."""
+"""Builds warnings about other schedulers' labels, annotations and PodGroup fields that Muster ignores."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -25,7 +25,7 @@ PRIORITY_REMEDY = (
 )
 
 SOURCES = re.compile(r".*/(group-min-member|network-topology-highest-tier-allowed|segment-size|pod-index-label)")
-"""Keys from which their controllers make the fields of a PodGroup, which Muster reads."""
+"""Keys that other controllers copy into PodGroup fields, through which they do take effect in Muster."""
 
 REMEDIES = (
     ("numa|resource-spec", "the kubelet's topology manager chooses the CPUs and memory of a node"),
@@ -39,11 +39,14 @@ REMEDIES = (
     ("gpu|device", "devices are chosen by the pod's claims"),
     ("", INSTEAD),
 )
-"""What Muster has in the place of a key, by the first pattern that the key contains."""
+"""Muster's alternative for an ignored key. The first pattern that matches the key applies."""
 
 
 def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> list[str]:
-    """Return a sentence for each such key that Muster knows, and for each by which the gang may be part of a larger one."""
+    """Return warnings about recognized settings for other schedulers that have no effect on this gang.
+
+    This includes group labels which suggest that the gang was meant to be part of a larger one.
+    """
     members, operator = [member.pod for member in workload.members], operators.of(workload.identity)
     sources = [
         group_objects.Source(pod, group_labels.carriers(pod, objects), batch_pod_groups.of(pod, objects))
@@ -63,17 +66,17 @@ def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> list
 
 
 def on_template(notes: Mapping[str, str], scheduler: str | None) -> list[str]:
-    """Return a sentence for each annotation of a pod or template that only a scheduler other than its own follows."""
+    """Return a warning for each pod or template annotation that only a scheduler other than `scheduler` honors."""
     return [text for each in operators.registry().schedulers for text in each.unread_on_template(notes, scheduler)]
 
 
 def follows_groups(identity: observed_gangs.Identity) -> bool:
-    """Return whether a gang could be in a group of another scheduler: users have not defined it for Muster or Kubernetes."""
+    """Return whether another scheduler's pod groups can apply to a gang, because it is not explicitly defined otherwise."""
     return operators.of(identity).provisional or operators.of(identity).has_templates
 
 
 def without_group(sources: Iterable[group_objects.Source]) -> list[group_objects.Source]:
-    """Return the pods that have no PodGroup with a queue: its scheduler would create one from their keys."""
+    """Return the sources whose pod has no PodGroup with a queue field. Volcano or KAI would create one from its labels."""
     return [each for each in sources if not (each.group and each.group.has_queue)]
 
 
@@ -99,7 +102,7 @@ def _fields(
         if workload.share is not None and group.has_part_minimums():
             fields.append("the minimums of its parts, but only their sum")
     except ValueError:
-        return  # the gang is refused for it
+        return  # the gang is rejected for this error elsewhere
     followed = {
         QUEUE: workload.gang is not None and workload.gang.tenant == group.queue,
         PRIORITY: bool(group.priority_class(objects)),
@@ -112,7 +115,7 @@ def _fields(
 
 
 def _ungrouped(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
-    """Yield a sentence if a pod names a group whose minimum nothing says, and that may be larger than its gang."""
+    """Yield a warning if a pod references a group that has no readable minimum and may be larger than the pod's gang."""
     identity, label = workload.identity, group_labels.of(pod.labels, pod.annotations)
     if (
         label is None
@@ -127,7 +130,7 @@ def _ungrouped(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: ou
 
 
 def _is_whole(workload: observed_gangs.ObservedGang, pod: pods.Pod, group: str) -> bool:
-    """Return whether a gang is known to be all of the group that one of its pods names."""
+    """Return whether the gang certainly covers the entire pod group that one of its pods references."""
     identity = workload.identity
     try:
         least = group_labels.least(pod)
@@ -139,7 +142,7 @@ def _is_whole(workload: observed_gangs.ObservedGang, pod: pods.Pod, group: str) 
 
 
 def unknown(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> list[str]:
-    """Name the labels and annotations for other schedulers that Muster does not know, on pods, owners and PodGroups."""
+    """Return warnings about unrecognized labels and annotations of other schedulers on a gang's pods, owners and PodGroups."""
     keys: set[str] = set()
     for pod in (member.pod for member in workload.members):
         group = batch_pod_groups.named_by(pod, objects)
@@ -155,7 +158,10 @@ def unknown(workload: observed_gangs.ObservedGang, objects: outlines.Objects) ->
 
 
 def _is_unknown(key: str) -> bool:
-    """Each release of a scheduler adds keys, so Muster lists those that need no Event, not the others."""
+    """Return whether a key has another scheduler's prefix but is neither recognized nor deliberately ignored.
+
+    New scheduler versions keep adding keys, so Muster lists the keys that need no warning.
+    """
     domain, slash, _ = key.partition("/")
     if not slash or key.startswith("internal."):
         return False
@@ -166,5 +172,5 @@ def _is_unknown(key: str) -> bool:
 
 
 def remedy_for(key: str) -> str:
-    """Say what Muster has in the place of a key."""
+    """Return advice on which Muster feature replaces an ignored label or annotation."""
     return next(remedy for pattern, remedy in REMEDIES if re.search(pattern, key))

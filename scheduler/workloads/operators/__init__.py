@@ -1,6 +1,6 @@
-"""The registry of operators. Each is one module of this package, and `interfaces` says what it implements.
+"""The registry of operators (workload integrations). Each is a module here that implements a class from `interfaces`.
 
-The classes are named rather than imported: they use shared code that in turn asks the registry.
+The classes are listed by name to avoid an import cycle: they use shared code that queries the registry.
 """
 
 import pkgutil
@@ -30,7 +30,7 @@ OPERATORS = (
     "scheduler.workloads.operators.pytorch_jobs:PaddleJob",
     "scheduler.workloads.operators.ray_clusters:RayCluster",
     "scheduler.workloads.operators.standalone_pods:StandalonePod",
-    # These define no gangs of their own. Holds apply in this order; of several schedulers that a pod names, the first counts.
+    # These define no gangs. Holds run in this order, and if a pod has keys of several schedulers, the first one wins.
     "scheduler.workloads.operators.spark:Spark",
     "scheduler.workloads.operators.yunikorn:YuniKorn",
     "scheduler.workloads.operators.volcano:Volcano",
@@ -44,7 +44,7 @@ OPERATORS = (
 
 
 class Registry:
-    """The operators in their order, and tables that are derived from them."""
+    """All operators in order of precedence, with lookup tables derived from them."""
 
     def __init__(self, every: Sequence[interfaces.Operator]) -> None:
         self.all = every
@@ -68,15 +68,14 @@ class Registry:
 
 @cache
 def registry() -> Registry:
-    """Load the operators."""
+    """Return the operator registry, importing the operators on first use."""
     return Registry([pkgutil.resolve_name(name)() for name in OPERATORS])
 
 
 def of(identity: observed_gangs.Identity) -> interfaces.GangOperator:
-    """Return the operator of a gang."""
     return registry().gangs[identity.kind]
 
 
 def owning(pod: pods.Pod) -> list[interfaces.WorkloadOperator]:
-    """Return the operators whose objects have created a pod, the outermost first, whichever gang it is in."""
+    """Return the operators of a pod's owner objects, outermost first, regardless of which gang the pod is in."""
     return [each for each in registry().workloads.values() if each.owner_name(pod)]

@@ -1,4 +1,4 @@
-"""Gangs that their pods name in ``muster.dev/gang-name``, which precedes what any operator says."""
+"""Gangs defined by ``muster.dev/gang-name`` on their pods, which takes precedence over every other operator."""
 
 from collections.abc import Collection, Container, Sequence
 from dataclasses import replace
@@ -21,7 +21,7 @@ from scheduler.workloads.groups import group_labels, group_outlines
 
 
 class Annotated(interfaces.GangOperator):
-    """Users write the name, or the admission check does for an `UnwatchedJob`."""
+    """The operator for pods with Muster's gang name annotation, set by the user or by the Kueue admission check."""
 
     kind, prefix = identities.ANNOTATED, "gang"
     grouping_keys = (names.GANG_NAME,)
@@ -30,7 +30,11 @@ class Annotated(interfaces.GangOperator):
         return identities.written_name(pod)
 
     def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
-        """An elastic job, such as a Ray cluster that scales itself, has no size to write."""
+        """Return the gang named in a Workload's templates, or else a gang named after its `UnwatchedJob` owner, or None.
+
+        Elastic jobs, such as autoscaling Ray clusters, get no generated name, because they have no fixed size to
+        annotate.
+        """
         name, elastic = _gang_name(item, owner), outlines.annotations(item).get(well_known.KUEUE_ELASTIC) == "true"
         if not name and owner.kind in operators.registry().unwatched_jobs and not elastic:
             name = f"{owner.kind.lower()}-{owner.name}"
@@ -39,9 +43,9 @@ class Annotated(interfaces.GangOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline a gang of pods that carry its name and size in annotations of ours.
+        """Describe a gang from the name and size annotations on its pods.
 
-        Pods above that size join it: a rolling update has them before it deletes others, an autoscaler adds them.
+        Pods beyond the size also join it, such as a rolling update's surge pods or pods that an autoscaler adds.
         """
         where = f"gang {identity.namespace}/{identity.owner}"
         for member in members:
@@ -54,7 +58,7 @@ class Annotated(interfaces.GangOperator):
         living = sum(not member.gone and not member.deleting for member in members)
         elastic = any(names.MIN_MEMBER in member.annotations for member in members)
         least = 0 if living <= size or elastic else max(1, size)
-        in_part = elastic or living > size  # its last ranks may be left out
+        in_part = elastic or living > size  # the last ranks are optional
         seated = tuple(
             outlines.IndexedPod(None, pod, turn=(0, in_part and not group_labels.leads(pod), False)) for pod in members
         )
@@ -74,7 +78,7 @@ class Annotated(interfaces.GangOperator):
     def awaits_devices(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
     ) -> bool:
-        """The first pod does not tell whether others will have devices."""
+        """Always return True, because the first pod does not show whether later pods will need devices."""
         return True
 
     def replacement(
@@ -89,7 +93,7 @@ class Annotated(interfaces.GangOperator):
 
 
 def _gang_name(item: JsonObject, owner: pods.Owner) -> str:
-    """Return the gang that all pod templates with devices of a Workload name; "" where they name none, or several."""
+    """Return the gang name on all of a Workload's device templates, or "" if they have none or disagree."""
     sets = ((each.get("name"), each.get("template") or {}) for each in (item.get("spec") or {}).get("podSets") or ())
     templates = [template for name, template in sets if _named(template) or name != identities.late_pod_set(owner.kind)]
     claiming = list(filter(outlines.has_devices, templates))
@@ -102,7 +106,7 @@ def _named(template: JsonObject) -> str:
 
 
 def _has_late_pod(members: Sequence[pods.Pod], size: int) -> bool:
-    """Return whether a gang's late pod has come: it is there, or was when the others were placed."""
+    """Return whether the gang's late-created pod, such as a launcher, exists or existed when the other pods were placed."""
     marked = [pod for pod in members if names.LATE_POD in pod.annotations]
     return any(
         pod.annotations[names.LATE_POD] == names.THIS_POD or group_outlines.planned_size(pod) > size for pod in marked
@@ -110,7 +114,7 @@ def _has_late_pod(members: Sequence[pods.Pod], size: int) -> bool:
 
 
 def _same_name(pod: pods.Pod) -> None:
-    """Refuse a pod whose annotation and label name two gangs."""
+    """Raise `BadInput` if a pod's gang name label and annotation differ."""
     label, note = pod.labels.get(names.GANG_NAME), pod.annotations.get(names.GANG_NAME)
     if label and note and label != note:
         raise bad_input.BadInput(

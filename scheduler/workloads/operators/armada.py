@@ -1,10 +1,10 @@
-"""Armada: each pod names its gang and says how many pods that has."""
+"""Armada support. Each pod declares its gang's ID and size."""
 
 from scheduler.workloads import interfaces
 
 
 class Armada(interfaces.BatchScheduler):
-    """armadaproject.io."""
+    """Reads the gang ID and cardinality that Armada puts on pods."""
 
     grouping_keys = name_keys = ("armadaproject.io/gangId",)
     minimum_keys = ("armadaproject.io/gangCardinality",)

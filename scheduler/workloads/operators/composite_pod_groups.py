@@ -1,7 +1,7 @@
-"""CompositePodGroups of scheduling.k8s.io: groups of PodGroups, or of other groups, that start together.
+"""CompositePodGroups of scheduling.k8s.io, which make several PodGroups or nested composite groups start together.
 
-Pods name their PodGroup only. `adopt` climbs from there while each group above has a gang rule; the pods below the last one
-are one gang, with a role for each PodGroup.
+Pods reference only their PodGroup. `adopt` follows its parents while they have a gang policy. All pods under the last
+such parent form one gang, with one role per PodGroup.
 """
 
 import itertools
@@ -17,7 +17,7 @@ KIND = well_known.COMPOSITE_POD_GROUP
 
 
 class CompositePodGroup(interfaces.GroupOperator):
-    """The topmost group with a gang rule above a PodGroup."""
+    """The operator that forms one gang from all PodGroups under the topmost CompositePodGroup with a gang policy."""
 
     kind, prefix = KIND, "compositepodgroup"
     watches = (
@@ -45,10 +45,10 @@ class CompositePodGroup(interfaces.GroupOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline the gang of all PodGroups below a group.
+        """Describe the gang of all PodGroups under a CompositePodGroup, with one role per PodGroup.
 
-        It is whole when so many of them as the group asks for have their least number of pods. Groups above that number start
-        with the others where there is room, and so do pods above a minimum. A group that lacks pods holds up no others.
+        The gang is complete when ``minGroupCount`` groups have their minimum pods. Extra groups and pods start with it
+        if capacity allows. An incomplete extra group does not block the others.
         """
         item = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
         where, spec = f"{KIND} {identity.namespace}/{identity.owner}", item.get("spec") or {}
@@ -85,7 +85,7 @@ class CompositePodGroup(interfaces.GroupOperator):
 
 
 def _above(namespace: str, group: str, objects: outlines.Objects) -> list[str]:
-    """Return the groups above a PodGroup that have a gang rule, the nearest first, up to the first without one."""
+    """Return the names of a PodGroup's ancestors, nearest first, stopping before the first one without a gang policy."""
     above: list[str] = []
     item = objects.get(well_known.POD_GROUP, namespace, group)
     while item is not None and len(above) < group_rules.DEEPEST:
@@ -98,12 +98,12 @@ def _above(namespace: str, group: str, objects: outlines.Objects) -> list[str]:
 
 
 def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Objects) -> str:
-    """Return the child of a gang's group that a PodGroup is, or is in.
+    """Return the direct child of the gang's root group that is, or contains, the given PodGroup.
 
     Raises
     ------
     BadInput
-        A group between the two wants its pods in one domain, which no role of a gang can say.
+        An intermediate group has a topology constraint, which gang roles cannot express.
     """
     between = _above(identity.namespace, group, objects)[:-1]
     for name in between:
@@ -120,12 +120,7 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
 
 
 def _check_counts(namespace: str, groups: Iterable[str], objects: outlines.Objects) -> None:
-    """Check that each group above some PodGroups has as many children among them as it asks for.
-
-    Raises
-    ------
-    NotYet
-    """
+    """Raise `NotYet` unless the given PodGroups give each of their ancestors at least ``minGroupCount`` children."""
     children: dict[str, set[tuple[bool, str]]] = {}
     for group in groups:
         line = [group, *_above(namespace, group, objects)]
@@ -138,20 +133,20 @@ def _check_counts(namespace: str, groups: Iterable[str], objects: outlines.Objec
 
 
 def _least_groups(namespace: str, name: str, objects: outlines.Objects) -> int:
-    """Return the minimum of a group of groups."""
+    """Return a CompositePodGroup's ``minGroupCount``, which defaults to 1."""
     rule, where = outlines.gang_rule(objects.get(KIND, namespace, name) or {}), f"{KIND} {namespace}/{name}"
     return outlines.amount(rule.get("minGroupCount"), 1, where, "spec.schedulingPolicy.gang.minGroupCount")
 
 
 def _least(namespace: str, name: str, objects: outlines.Objects) -> int:
-    """Return the minimum of a PodGroup."""
+    """Return a PodGroup's ``minCount``, at least 1."""
     rule = outlines.gang_rule(outlines.required(objects, well_known.POD_GROUP, namespace, name))
     where = f"PodGroup {namespace}/{name}"
     return outlines.amount(rule.get("minCount"), 1, where, "spec.schedulingPolicy.gang.minCount") or 1
 
 
 def _is_ready(namespace: str, name: str, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    """Return whether a PodGroup has its minimum as kube-scheduler counts it: without pods that have ended."""
+    """Return whether a PodGroup has ``minCount`` pods. Like kube-scheduler, do not count finished pods."""
     return sum(not member.gone for member in members) >= _least(namespace, name, objects)
 
 
@@ -162,10 +157,10 @@ def _waits(pod: pods.Pod) -> bool:
 def _part(
     identity: observed_gangs.Identity, name: str, members: Sequence[pods.Pod], objects: outlines.Objects, held_up: bool
 ) -> outlines.RoleOutline:
-    """Return the role of a PodGroup: the pods that exist, at least as many as it asks for.
+    """Build the role for one PodGroup, sized to its existing pods but at least its minimum.
 
-    Those that succeeded have done their part, unless kube-scheduler misses them: a pod of this group waits, or the gang is
-    `held_up` by too few whole groups.
+    Succeeded pods count toward the minimum, unless kube-scheduler, which ignores them, still has to bind pods: a pod of
+    this group is waiting, or the gang is `held_up` by too few complete groups.
     """
     namespace = identity.namespace
     spec = outlines.required(objects, well_known.POD_GROUP, namespace, name).get("spec") or {}

@@ -9,11 +9,11 @@ from scheduler.workloads.groups import batch_pod_groups, group_objects, group_ou
 
 KIND = "SigsPodGroup"
 GROUP = "scheduling.x-k8s.io/pod-group"
-"""Label of pods."""
+"""The pod label that names a coscheduling PodGroup."""
 
 
 class PodGroup(group_objects.PodGroup):
-    """Of scheduling.x-k8s.io."""
+    """A PodGroup of the coscheduling plugin (scheduling.x-k8s.io)."""
 
     watch = watched_kinds.WatchedKind(
         "scheduling.x-k8s.io",
@@ -26,12 +26,12 @@ class PodGroup(group_objects.PodGroup):
     )
 
     def unread(self, planned: bool, members: Sequence[pods.Pod] = ()) -> Iterator[str]:
-        """Its other fields say nothing about where and when pods start."""
+        """Report no ignored fields, because the other fields of this kind do not affect where or when pods start."""
         return iter(())
 
 
 class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
-    """The pods that name one of its PodGroups."""
+    """The operator that forms a gang from the pods of a coscheduling PodGroup."""
 
     kind, prefix = KIND, "sigs-podgroup"
     watches, pod_group, group_label = (PodGroup.watch,), PodGroup, GROUP

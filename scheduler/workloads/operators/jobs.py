@@ -1,8 +1,9 @@
-"""A Job as a gang: the pods that it runs at once, less what has finished.
+"""Treats a Job as a gang of the unfinished pods that it runs concurrently.
 
-``parallelism`` pods run at a time; with more ``completions``, the next index takes the place of a finished one, and the
-gang keeps its size until the last are on their way. ``spec.scheduling`` (Kubernetes 1.37) may name a level and a minimum;
-without a gang in it the Job is one all the same, since a pod that starts alone holds devices and waits for the others.
+``parallelism`` pods run at a time. With more ``completions``, the next index replaces a finished one, so the gang keeps
+its size until the last indexes start. ``spec.scheduling`` (Kubernetes 1.37) may set a topology level and a minimum. A
+Job is a gang even without a gang policy, because a pod that starts alone would hold devices while waiting for its
+peers.
 """
 
 import bisect
@@ -31,7 +32,7 @@ from scheduler.workloads.groups import batch_pod_groups, group_labels, group_obj
 KIND = "Job"
 
 OWN_SIZES = (names.MIN_MEMBER, names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE, well_known.KUEUE_SLICE_LAYERS)
-"""Annotations that say in which numbers the pods of a Job start."""
+"""Annotations that set how many of a Job's pods must start together."""
 
 
 DISRUPTED = "DisruptionTarget"
@@ -45,16 +46,16 @@ INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 
 @dataclass(frozen=True, slots=True)
 class RemainingPods:
-    """What is left of a Job.
+    """The pods that a Job must run now, given what has already finished.
 
     Attributes
     ----------
     slots : tuple of int
-        Completion indices that have to run now; where pods have no index, as many numbers from 0 on.
+        The completion indexes that must run now. For a non-indexed Job, consecutive numbers from 0.
     stride : int
-        Indices that the whole Job may ever use.
+        The number of indexes that the Job can ever use.
     full : int
-        Pods that run at once when nothing has finished yet.
+        The number of concurrent pods before any has finished.
     """
 
     slots: tuple[int, ...]
@@ -65,7 +66,7 @@ class RemainingPods:
 
 
 def share(job: JsonObject | None) -> tuple[str, int]:
-    """Return the `group_rules.key_of` of the group that the template of a Job names, and how many pods the Job runs at once."""
+    """Return the key (`group_rules.key_of`) of the pod group in a Job's template, and the Job's parallelism."""
     spec = (job or {}).get("spec") or {}
     template = spec.get("template") or {}
     named = group_labels.named(outlines.labels(template), outlines.annotations(template))
@@ -73,7 +74,7 @@ def share(job: JsonObject | None) -> tuple[str, int]:
 
 
 def _without_counts(job: JsonDict) -> JsonDict:
-    """Project a Job so that it stays the same while its controller counts the pods that come and start."""
+    """Strip a Job's resourceVersion and live pod counts, so that starting pods do not change the cached object."""
     metadata = {key: value for key, value in job["metadata"].items() if key not in ("managedFields", "resourceVersion")}
     status = {
         key: value for key, value in (job.get("status") or {}).items() if key not in ("active", "ready", "terminating")
@@ -82,7 +83,7 @@ def _without_counts(job: JsonDict) -> JsonDict:
 
 
 class Job(interfaces.WorkloadOperator):
-    """batch/v1."""
+    """The operator that treats each batch/v1 Job as a gang."""
 
     kind, prefix = KIND, "job"
     watches = (
@@ -107,17 +108,17 @@ class Job(interfaces.WorkloadOperator):
     }
 
     def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
-        """A Job is a part of a PodGroup with another name that its pods name by a label, as the launcher of an MPIJob is."""
+        """Return the Job's gang, or the gang of a differently named PodGroup in the pod's label, as for an MPIJob launcher."""
         if group_labels.by_label(pod) in ("", owner):
             return self.identity(pod.namespace, owner)
         return identities.of(replace(pod, owner=pods.Owner(), group=""))
 
     def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
-        """Custom kinds are called Job too, as in batch.volcano.sh."""
+        """Return the gang of a batch/v1 Job's Workload. Ignore custom kinds that are also called Job, such as Volcano's."""
         return None if "." in owner.api_version else super().identify_workload(item, owner)
 
     def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
-        """A Job is, if it runs fewer pods than their group needs."""
+        """Return whether the pod's Job is only part of a gang: its pod group needs more pods, or starts with other groups."""
         if not pod.group:
             return _is_labelled_part(pod, objects)
         own = objects.get(well_known.POD_GROUP, pod.namespace, pod.group)
@@ -132,7 +133,7 @@ class Job(interfaces.WorkloadOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline the gang of a Job that no other project made."""
+        """Describe the gang of a Job that is not part of a larger workload."""
         item = outlines.required(objects, KIND, identity.namespace, identity.owner)
         where = f"Job {identity.namespace}/{identity.owner}"
         spec = item.get("spec") or {}
@@ -198,14 +199,17 @@ class Job(interfaces.WorkloadOperator):
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
     ) -> tuple[kueue.PodSet, ...]:
-        """Kueue counts indices that have failed for good as left, and assigns places only to whole slices."""
+        """Reduce a readmitted Job's pod sets to its unfinished pods that have a slot in the topology assignment.
+
+        Kueue counts permanently failed indexes as remaining, and assigns domains only to full slices.
+        """
         [part] = self.outline(identity, (), objects)[0].parts
         if len(part.slots) >= part.full:
             return admitted
         return tuple(unfinished_pods(_with_places(podset), sorted(part.slots), part.numbered) for podset in admitted)
 
     def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
-        """Kueue lowers the parallelism where it admits only a part."""
+        """Return the Job with its parallelism lowered to the admitted count if Kueue admits it only partially."""
         spec, count = defaulted(item["spec"]), workload.podsets[0].count
         left = work(spec, item.get("status") or {}, (), f"Job {workload.namespace}/{workload.owner.name}")
         return {**item, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else item
@@ -224,7 +228,11 @@ class Job(interfaces.WorkloadOperator):
 
 
 def _is_labelled_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
-    """Return whether a Job is less than its group of another scheduler needs, or does not say how many pods that is."""
+    """Return whether a pod's Job is only part of another scheduler's pod group.
+
+    That is the case if the group needs more pods than the Job runs, has an unknown minimum, has several tasks, or is
+    linked to other groups.
+    """
     if not (own := group_rules.key_of(pod)):
         return False
     if batch_pod_groups.linked(pod, objects):
@@ -241,11 +249,11 @@ def _is_labelled_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
         above = batch_pod_groups.of(pod, objects)
         return above is not None and (count < above.least() or sum(map(bool, above.tasks().values())) > 1)
     except ValueError:
-        return False  # the Job is refused for it
+        return False  # the Job is rejected for this error elsewhere
 
 
 def missing_fields(spec: JsonObject) -> tuple[str, ...]:
-    """Return the fields without which evicted pods use up the back-off limit, or come back after growing pauses."""
+    """Return the fields that a Job spec lacks to keep evictions from using up its backoff limit or delaying replacements."""
     lacks = []
     rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
     if not any(rule.get("action") == "Ignore" and _disrupted(rule) for rule in rules):
@@ -258,7 +266,7 @@ def missing_fields(spec: JsonObject) -> tuple[str, ...]:
 
 
 def _exceeds_retries(item: JsonObject, evicted: Sequence[pods.Pod]) -> bool:
-    """Return whether a Job, or an index of it, fails by the eviction of some pods; the first rule that matches decides."""
+    """Return whether evicting these pods would fail a Job or one of its indexes, given its failure policy and backoff limits."""
     spec, status = item.get("spec") or {}, item.get("status") or {}
     rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
     action = next((rule.get("action") for rule in rules if _disrupted(rule)), "Count")
@@ -277,15 +285,15 @@ def _disrupted(rule: JsonObject) -> bool:
 
 
 def _with_places(podset: kueue.PodSet) -> kueue.PodSet:
-    """Return a pod set without the pods that have no place, unless none has one."""
+    """Shrink a pod set to the pod count of its topology assignment, if it has a smaller, non-empty one."""
     places = podset.assignment.count if podset.assignment else 0
     return replace(podset, count=places) if 0 < places < podset.count else podset
 
 
 def unfinished_pods(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -> kueue.PodSet:
-    """Return a pod set with the pods that are left, and with the places that they will get.
+    """Shrink a pod set and its topology assignment to the unfinished indexes in `left`.
 
-    Kueue gives each pod the place of its index where all indices have one. Otherwise it fills the domains in their order.
+    Kueue gives each pod the slot of its index if all indexes have one. Otherwise it fills the domains in order.
     """
     assignment = podset.assignment
     if len(left) >= podset.count or (assignment and assignment.count < podset.count):
@@ -295,16 +303,17 @@ def unfinished_pods(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -
         ranks = left if by_index and all(index < len(places) for index in left) else range(len(left))
         taken = Counter(places[rank] for rank in ranks)
         assignment = replace(assignment, domains=tuple(kueue.Domain(*each) for each in taken.items()))
-    unsliced = replace(podset.request, slice_level="", slice_size=0, layers=())  # they need not divide what is left
+    unsliced = replace(podset.request, slice_level="", slice_size=0, layers=())  # slices may not divide the rest
     return replace(podset, count=len(left), assignment=assignment, request=unsliced)
 
 
 def _minimum_for_others(
     namespace: str, item: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> int:
-    """Return the minimum that a Job has for another scheduler; 0 for none, and where it has a rule that comes first.
+    """Return the gang minimum that a Job declares through another scheduler's annotation or PodGroup, or 0.
 
-    That number need not be one of whole segments, so it could contradict those.
+    Also return 0 if the Job has ``spec.scheduling`` or one of `OWN_SIZES`. These take precedence, because the minimum
+    might not be a whole number of segments.
     """
     notes, spec = outlines.annotations(item), item.get("spec") or {}
     template, minimums = (
@@ -322,9 +331,9 @@ def _minimum_for_others(
 
 
 def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objects) -> group_objects.PodGroup | None:
-    """Return the PodGroup that a template names, if a user has written a minimum into it for which any pods do.
+    """Return the PodGroup that a template references if a user created it with a ``minMember`` and no subgroups, else None.
 
-    Volcano and KAI make a PodGroup with the minimum 1 for any Job. Only one without an owner is the user's word.
+    Volcano and KAI generate a PodGroup with minimum 1 for every Job, so only a PodGroup without an owner counts.
     """
     marked = {"labels": outlines.labels(template), "annotations": outlines.annotations(template)}
     pod = pods.read({"metadata": {"name": "", "namespace": namespace, **marked}, "spec": {}})
@@ -335,9 +344,10 @@ def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objec
 
 
 def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -> int:
-    """Return how many pods start together while Kueue holds back others of an elastic Job; 0 if none are to start.
+    """Return how many pods of an elastic Job have quota and should start while Kueue gates the rest, or 0 if none wait.
 
-    The quota for the others may never come. Once the admitted pods have their nodes, the gang runs and waits for the rest.
+    The remaining quota may never arrive. Once the admitted pods are bound, the gang counts as running and waits for the
+    rest.
     """
     living = [pod for pod in members if not (pod.gone or pod.deleting)]
     let_in = [pod for pod in living if well_known.KUEUE_ELASTIC_GATE not in pod.gates]
@@ -348,18 +358,18 @@ def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -
 
 
 def _places(left: RemainingPods, objects: outlines.Objects) -> int:
-    """Return how many pods Kueue lets run at once of a Job of which some have finished; 0 where it does not say.
+    """Return the pod count of Kueue's topology assignment for a partly finished Job, or 0 if there is none.
 
-    It assigns places only to whole slices. The pods beyond them stay gated until others have finished.
+    Kueue assigns domains only to full slices. The remaining pods stay gated until others finish.
     """
     living = [seat.pod for seat in left.seated if not (seat.pod.gone or seat.pod.deleting)]
     return kueue_domains.count_of_places(living[0], objects) if living and len(left.slots) < left.full else 0
 
 
 def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], where: str) -> RemainingPods:
-    """Return the pods of a Job that have to run now; `members` are its pods.
+    """Compute which pods a Job must run now, from its spec, its status and its existing pods (`members`).
 
-    A pod that succeeded counts as completed even while the Job's status does not say so yet.
+    A succeeded pod counts as completed even before the Job's status shows it.
     """
     spec = defaulted(spec)
     parallelism = outlines.amount(spec["parallelism"], 1, where, "spec.parallelism")
@@ -381,9 +391,11 @@ def work(spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], wher
 
 
 def defaulted(spec: JsonObject) -> JsonObject:
-    """Return the spec of a Job with the numbers that the API server writes into it; templates in other objects lack them.
+    """Return a Job spec with ``parallelism`` and ``completions`` defaulted.
 
-    Without both numbers a Job runs one pod. An indexed one without completions has as many as run at once.
+    Job templates in other objects lack defaults.
+
+    If both are unset, both are 1. For an Indexed Job, ``completions`` defaults to ``parallelism``.
     """
     numbers = {field: spec.get(field) for field in ("parallelism", "completions")}
     if numbers["completions"] is None and (numbers["parallelism"] is None or spec.get("completionMode") == "Indexed"):
@@ -394,7 +406,7 @@ def defaulted(spec: JsonObject) -> JsonObject:
 
 
 def ended(status: JsonObject) -> bool:
-    """Return whether a Job runs no more pods."""
+    """Return whether a Job's conditions show that it has completed or failed, or is about to."""
     return failed(status) or _holds(status, ("Complete", "SuccessCriteriaMet"))
 
 
@@ -411,17 +423,17 @@ def _holds(status: JsonObject, wanted: Sequence[str]) -> bool:
 
 
 def intervals(text: str) -> Iterator[range]:
-    """Read the index lists of a Job's status, like ``1,3-5``."""
+    """Parse an index list from a Job's status, such as ``1,3-5``, into ranges."""
     for part in filter(None, text.split(",")):
         first, _, last = part.partition("-")
         yield range(int(first), int(last or first) + 1)
 
 
 def _unfinished(completions: int, status: JsonObject, seated: Sequence[outlines.IndexedPod]) -> list[range]:
-    """Return the indices that have still to run, ascending; as ranges, since there may be billions.
+    """Return a Job's unfinished completion indexes as ascending ranges, since there may be billions.
 
-    A Job that is scaled down forgets the indices above its completions. If it grows again, these get new pods beside the
-    succeeded ones.
+    A Job that is scaled down forgets the indexes above its completions. If it grows again, they get new pods in
+    addition to the succeeded ones.
     """
     living = {seat.index for seat in seated if not (seat.pod.gone or seat.pod.deleting)}
     succeeded = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)} - living
@@ -436,9 +448,9 @@ def _unfinished(completions: int, status: JsonObject, seated: Sequence[outlines.
 
 
 def _indices(left: Sequence[range], limit: int, seated: Sequence[outlines.IndexedPod]) -> list[int]:
-    """Return the indices that run now: those with a pod, and the lowest others up to the limit, as the controller does.
+    """Return the indexes that should run now: those with a pod, then the lowest others up to `limit`, as in the Job controller.
 
-    Where more have a node than the limit allows, the controller has still to choose which of them go.
+    Bound pods are included even beyond the limit, because the controller has not yet chosen which to delete.
     """
     starts = [interval.start for interval in left]
     indices = (seat.index for seat in seated if seat.index is not None and not seat.pod.gone)
@@ -450,14 +462,14 @@ def _indices(left: Sequence[range], limit: int, seated: Sequence[outlines.Indexe
 
 
 def _stays(pod: pods.Pod) -> bool:
-    """Return whether a pod has its node and is not asked to leave it."""
+    """Return whether a pod is bound and is neither finished nor terminating."""
     return bool(pod.node) and not (pod.gone or pod.deleting)
 
 
 def _count(
     spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], parallelism: int, completions: int
 ) -> int:
-    """Return how many pods without an index run now; as for indices, those above the limit stay until some are deleted."""
+    """Return how many pods a non-indexed Job should run now. Bound pods beyond the limit count until they are deleted."""
     succeeded = max(int(status.get("succeeded") or 0), sum(map(outlines.has_succeeded, members)))
     if succeeded and spec.get("completions") is None:
         return sum(not member.gone for member in members)  # a work queue that is nearly empty

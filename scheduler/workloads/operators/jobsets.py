@@ -1,13 +1,13 @@
-"""A JobSet as a gang, or as a chain of gangs where it starts in stages.
+"""Treats a JobSet as one gang, or as a sequence of gangs ("stages") if its pods are created in steps.
 
-Pods of a later stage do not exist before the earlier one runs, so a gang of all pods of such a JobSet would wait for
-ever. A stage of its own is what has another ``dependsOn``, every replicated job under ``startupPolicy: InOrder``, and
-under ``exclusive-topology`` the followers of each Job: JobSet's webhook lets them in only after their leader has a node.
-The first stage has the name of the JobSet's gang, later ones that of their first replicated job in addition,
-followers that of their Job's index too.
+A later stage's pods do not exist until the earlier stage runs, so a single gang would wait forever. A separate stage is
+formed by each distinct ``dependsOn``, by each replicated job under ``startupPolicy: InOrder``, and by each Job's
+follower pods under ``exclusive-topology``, which JobSet's webhook admits only after their leader is bound. The first
+stage has the JobSet's gang name. Later stages append their first replicated job's name, and follower stages also append
+the Job index.
 
-Kueue admits a JobSet only with room for all its stages. So does Muster where later stages run beside the first: else two
-JobSets could each wait for the devices of the other's first stage.
+Kueue admits a JobSet only if all its stages fit. Muster does the same for stages that run concurrently with the first.
+Otherwise two JobSets could each wait for the devices of the other's first stage.
 """
 
 from collections import Counter
@@ -24,7 +24,7 @@ from scheduler.workloads.operators import jobs
 KIND = "JobSet"
 API = "jobset.x-k8s.io/v1alpha2"
 
-# Labels of its Jobs and their pods.
+# Labels on a JobSet's Jobs and pods.
 NAME = "jobset.sigs.k8s.io/jobset-name"
 UID = "jobset.sigs.k8s.io/jobset-uid"
 REPLICATED_JOB = "jobset.sigs.k8s.io/replicatedjob-name"
@@ -43,7 +43,7 @@ SCALED = ("parallelism", "completions")
 
 @dataclass(frozen=True, slots=True)
 class _Replicated:
-    """A replicated job with its part, its stage, and its exclusive topology."""
+    """A replicated job's role outline, with its stage key, its exclusive topology key and the index range per Job."""
 
     part: outlines.RoleOutline
     stage: tuple[str, ...]
@@ -52,11 +52,11 @@ class _Replicated:
 
 
 class JobSet(interfaces.WorkloadOperator):
-    """jobset.x-k8s.io."""
+    """The operator that treats a JobSet as one gang, or as one gang per startup stage."""
 
     kind, prefix = KIND, "jobset"
     watches = (watched_kinds.WatchedKind("jobset.x-k8s.io", "jobsets", ("v1alpha2",), "Each is a gang.", KIND),)
-    kueue_kinds = (KIND, "TrainJob")  # which creates a JobSet of its own name, suspended as it is itself
+    kueue_kinds = (KIND, "TrainJob")  # a TrainJob creates a JobSet with the same name and suspension state
     is_job = whole_roles = role_minimums = recreates_controllers = True
     grouping_keys, reviewed_kinds = (NAME,), (KIND,)
     exclusive_labels = {JOB_KEY: (EXCLUSIVE, KIND, jobs.KIND)}
@@ -79,7 +79,7 @@ class JobSet(interfaces.WorkloadOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline the gangs of a JobSet, the first stage first."""
+        """Describe the gang of each of a JobSet's startup stages, in order."""
         namespace, name = identity.namespace, identity.owner
         item = outlines.required(objects, KIND, namespace, name)
         where = f"JobSet {namespace}/{name}"
@@ -103,9 +103,9 @@ class JobSet(interfaces.WorkloadOperator):
         return tuple(gang_stages)
 
     def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
-        """Return the stages that wait for the first one, which needs room for them too.
+        """Return the later stages that must wait for the unplaced first stage, whose placement reserves capacity for them.
 
-        JobSet starts the stages in their order only once. After an eviction the pods of all of them exist at the same time.
+        JobSet enforces the startup order only once. After an eviction, the pods of all stages exist at the same time.
         """
         first, *later = stages
         leading = [
@@ -151,7 +151,10 @@ class JobSet(interfaces.WorkloadOperator):
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
     ) -> tuple[kueue.PodSet, ...]:
-        """Kueue counts the pods that have succeeded until their whole Job has, and assigns places to them too."""
+        """Remove finished pods from a readmitted JobSet's pod sets.
+
+        Kueue counts succeeded pods, and assigns domains to them, until their whole Job has succeeded.
+        """
         stages = self.outline(identity, (), objects)
         return tuple(_of_replicated_job(podset, stages) for podset in admitted)
 
@@ -164,7 +167,10 @@ class JobSet(interfaces.WorkloadOperator):
         )
 
     def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
-        """A success policy ends a Job whose pods have not all succeeded. After a restart, the earlier stages run again."""
+        """Return whether the JobSet would recreate a stage's pods: it has unfinished pods and no unmet dependency.
+
+        A success policy can end a Job before all its pods succeed. After a restart, the earlier stages run again first.
+        """
         if not super().wants(stage, objects):
             return False
         first = self.first_stage(stage)
@@ -178,7 +184,7 @@ class JobSet(interfaces.WorkloadOperator):
         )
 
     def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
-        """One of its Jobs is suspended, and the JobSet is not."""
+        """Return a message if a child Job is suspended while the JobSet is not, else ""."""
         own = (
             () if self.is_suspended(identity, objects) else _jobs(identity, self.described(identity, objects), objects)
         )
@@ -217,7 +223,7 @@ def _of_replicated_job(podset: kueue.PodSet, stages: Sequence[outlines.GangOutli
 def _jobs(
     identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects
 ) -> Iterator[tuple[str, JsonObject]]:
-    """Yield the Jobs of a JobSet with their names; of each role those before the first that is missing."""
+    """Yield (name, Job) for a JobSet's child Jobs, stopping in each replicated job at the first missing index."""
     for role in (item.get("spec") or {}).get("replicatedJobs") or ():
         for name in (f"{identity.owner}-{role.get('name')}-{index}" for index in range(role.get("replicas", 1))):
             if (job := objects.get(jobs.KIND, identity.namespace, name)) is None:
@@ -226,9 +232,10 @@ def _jobs(
 
 
 def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> bool:
-    """Return whether a JobSet will fail: it says so itself only when the last pod of a failed Job has ended.
+    """Return whether a JobSet is certain to fail, because a child Job failed and no restart is left.
 
-    Rules of a failure policy may restart it without a limit.
+    Its status shows this only after the failed Job's last pod has terminated. With failure policy rules, restarts may
+    be unlimited, so the result is false.
     """
     policy, status = (item.get("spec") or {}).get("failurePolicy") or {}, item.get("status") or {}
     if policy.get("rules") or status.get("restartsCountTowardsMax", 0) < policy.get("maxRestarts", 0):
@@ -242,9 +249,9 @@ def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: outline
 
 
 def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[outlines.RoleOutline, ...]:
-    """Return the parts of a stage with the minimums of their templates, where several of them have devices.
+    """Return a stage's roles with the min-member annotations of their templates applied, if several roles have devices.
 
-    A template that repeats the minimum of the JobSet has none of its own. Nor has one whose leaders start first.
+    A template that repeats the JobSet's minimum gets no per-role minimum. Neither does a stage with exclusive topology.
     """
     parts = tuple(job.part for job in stage)
     if sum(part.claims for part in parts) < 2 or any(job.exclusive for job in stage):
@@ -258,7 +265,7 @@ def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -
 
 
 def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects) -> set[str]:
-    """Return the replicated jobs that get no Jobs before another one has completed."""
+    """Return the names of the replicated jobs whose Jobs will not be created until a dependency completes."""
     first = stages[0]
     unfinished = {part.role for stage in stages for part in stage.parts if part.slots}
     held: set[str] = set()
@@ -273,13 +280,13 @@ def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects)
 
 
 def _placed(parts: Sequence[outlines.RoleOutline]) -> bool:
-    """Return whether a living pod of some parts has its devices."""
+    """Return whether any unfinished pod in these roles was ungated by a plan or is bound with devices."""
     living = [seat.pod for part in parts for seat in part.seated if not seat.pod.gone]
     return any(pod.released or (pod.node and pod.has_devices) for pod in living)
 
 
 def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
-    """Return the replicated jobs that start while the first stage runs, with those of that stage."""
+    """Return the names of the replicated jobs in the first stage, and of those that start while it is still running."""
     beside = {part.role for part in first.parts}
     in_order = _is_in_order(spec)
     for job in spec.get("replicatedJobs") or ():
@@ -292,10 +299,13 @@ def _beside(spec: JsonObject, first: outlines.GangOutline) -> set[str]:
 def _followed(
     first: outlines.GangOutline, later: Sequence[outlines.GangOutline], beside: set[str]
 ) -> outlines.GangOutline:
-    """Return the first stage with the pods of later ones that ask for the same, unless these run already."""
+    """Make the first stage reserve capacity for pods of concurrent later stages that have identical requests.
+
+    Nothing is reserved if the later stages already run and the first does not.
+    """
     coming = [part for stage in later for part in stage.parts if part.role in beside]
     if not _placed(first.parts) and _placed(coming):
-        return first  # a pod of it is made again
+        return first  # a pod of the first stage is being recreated
     parts = []
     for part in first.parts:
         alike = [each for each in coming if outlines.asks_alike(each.template, part.template)]
@@ -306,9 +316,10 @@ def _followed(
 
 
 def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
-    """Return the pods of a JobSet's earlier attempts that have not ended, or that stay although they were deleted.
+    """Return the pods of a JobSet's earlier restart attempts that are unfinished or still terminating.
 
-    The JobSet deletes their Jobs in the foreground, and the next Jobs need the same names.
+    They block the restart, because the JobSet deletes their Jobs in the foreground and the new Jobs need the same
+    names.
     """
     current = {pod.uid for pod in _current(members, uid)}
     own = (pod for pod in members if pod.labels.get(UID, uid) == uid)
@@ -316,9 +327,9 @@ def former(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
 
 
 def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods.Pod) -> list[pods.Pod]:
-    """Return the failed leaders of a follower's Job that stay beside their replacement, under exclusive topology.
+    """Return the failed leader pods of a follower's Job that still exist next to their replacement, under exclusive topology.
 
-    The webhook of JobSet 0.12 refuses followers unless exactly one leader exists that is not being deleted.
+    The webhook of JobSet 0.12 rejects followers unless exactly one leader exists that is not being deleted.
     """
     role = follower.labels.get(REPLICATED_JOB)
     templates = (job.get("template") or {} for job in item["spec"].get("replicatedJobs") or () if job["name"] == role)
@@ -330,10 +341,10 @@ def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods
 
 
 def _current(members: Sequence[pods.Pod], uid: str) -> list[pods.Pod]:
-    """Return the pods of this JobSet's present attempt, and of each Job's.
+    """Return the pods that belong to the latest restart attempt of this JobSet and of their own Job.
 
-    The attempt is read off the pods and not off the JobSet: its status may be older or newer than the pods that we see,
-    and a restart in place raises it without making new pods.
+    The attempt is read from the pods. The JobSet's status may be older or newer than the cached pods, and an in-place
+    restart increments it without creating pods.
     """
     mine = [(member, _attempt(member)) for member in members if member.labels.get(UID, uid) == uid]
     newest = max((attempt for _, (attempt, _) in mine), default=0)
@@ -366,9 +377,10 @@ def _replicated(
 def _part(
     item: JsonObject, job: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> tuple[outlines.RoleOutline, int]:
-    """Return the part of a replicated job, whose indices are ``job index * stride + completion index``, and the stride.
+    """Build the role of a replicated job, and return it with its stride, the number of indexes per Job.
 
-    `members` are the pods of all replicated jobs.
+    A pod's index in the role is ``job index * stride + completion index``. `members` are the pods of all replicated
+    jobs.
     """
     metadata, spec = item["metadata"], _job_spec(job)
     replicas = outlines.amount(job.get("replicas"), 1, where, "replicas")
@@ -404,16 +416,16 @@ def _part(
 
 
 def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
-    """Return the pods of each Job as a segment where ``scheduling`` (Kubernetes 1.37) names a level for them."""
+    """Return a segment that keeps each Job's pods in one domain if its ``scheduling`` (Kubernetes 1.37) sets a topology."""
     level = outlines.topology(spec.get("scheduling") or {}, where)
     return gangs.Segment(size, level) if level and size else None
 
 
 def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: JsonObject) -> JsonObject:
-    """Return a Job if it is of this JobSet and of the attempt that the JobSet's pods are of; empty for any other.
+    """Return the Job if it belongs to this JobSet and to the same restart attempt as the pods, else {}.
 
-    Empty for a failed one too: the JobSet starts it anew, with all others or alone, so its pods are still to come. What
-    is left of the others meanwhile is no gang.
+    A failed Job also gives {}, because the JobSet will recreate it. Its pods then count as missing, so the remaining
+    Jobs do not form a gang without them.
     """
     if made is None or pods.controller(made["metadata"]).uid != metadata.get("uid", ""):
         return {}
@@ -423,9 +435,11 @@ def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: 
 
 
 def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
-    """Yield pods with their index in the replicated job; those of Jobs without indices take any of their Job.
+    """Yield a Job's pods with their indexes offset by `first`.
 
-    A pod above the completions of a Job that was scaled down has no index: it would be one of the next Job.
+    Pods of a non-indexed Job may take any index in its range.
+
+    A pod beyond the completions of a scaled-down Job gets no index, because it would collide with the next Job.
     """
     for seat in left.seated:
         if left.indexed:
@@ -435,7 +449,7 @@ def _seated(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPo
 
 
 def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
-    """Return the topology that each Job wants for itself, "" for none."""
+    """Return a replicated job's exclusive-topology key, or "". Raise `BadInput` if it uses the node-selector strategy."""
     notes = {**outlines.annotations(item), **outlines.annotations(job.get("template") or {})}
     if EXCLUSIVE in notes and NODE_SELECTOR in notes:
         raise bad_input.BadInput(
@@ -450,7 +464,7 @@ def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
 def _led(
     identity: observed_gangs.Identity, whole: outlines.GangOutline, stage: Sequence[_Replicated]
 ) -> Iterator[outlines.GangOutline]:
-    """Split a stage with exclusive topology: leaders first, one to a domain; then the followers of each Job."""
+    """Split an exclusive-topology stage into one gang of leaders, each in its own domain, and a follower gang per Job."""
     level = next(job.exclusive for job in stage if job.exclusive)
     priority = max((seat.pod.priority for job in stage for seat in job.part.seated), default=0)
     yield replace(
@@ -484,9 +498,9 @@ def _leaders(job: _Replicated) -> outlines.RoleOutline:
 def _followers(
     identity: observed_gangs.Identity, whole: outlines.GangOutline, job: _Replicated, stage: Sequence[_Replicated]
 ) -> Iterator[outlines.GangOutline]:
-    """Yield the followers of each Job that has any, in the domain that its leader is in.
+    """Yield a gang for each Job's follower pods, constrained to the domain of the Job's leader.
 
-    Where the leader has finished, only the node selector holds that JobSet's webhook has written into them.
+    If the leader has finished, only the node selector from JobSet's webhook constrains them.
     """
     part, stride = job.part, job.stride
     before = sum(other.part.span for other in stage[: stage.index(job)] if other.part.claims)
@@ -496,7 +510,7 @@ def _followers(
         slots = tuple(slot for slot in part.slots if first < slot < first + stride)
         near = observed_gangs.AssignedDomain(part.role, job.exclusive, node=ranks.node_of_leader(part.seated, first))
         mine = identities.staged(identity, f"{part.role}.{number}")
-        numbers = tuple(before + slot for slot in slots)  # they are counted with the leaders, as one JobSet
+        numbers = tuple(before + slot for slot in slots)  # they share one rank sequence with the leaders
         followers = replace(part, slots=slots, seated=seated, full=len(slots), numbers=numbers)
         yield replace(
             whole,

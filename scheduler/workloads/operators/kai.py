@@ -1,4 +1,4 @@
-"""KAI: its PodGroups with their subgroups and topologies, its queues, and its periods without preemption."""
+"""KAI Scheduler support: PodGroups with subgroups and topologies, queues, preemption delays and staleness grace periods."""
 
 import math
 from collections import Counter, defaultdict
@@ -16,41 +16,41 @@ from scheduler.workloads.groups import batch_pod_groups, group_labels, group_obj
 KIND = "KaiPodGroup"
 SCHEDULERS = ("kai-scheduler", "runai-scheduler")
 
-# Annotations or labels of pods; some also of their owners and PodGroups.
+# Pod labels or annotations. Some may also be on owners and PodGroups.
 GROUP = "pod-group-name"
 SUBGROUP = "kai.scheduler/subgroup-name"
 QUEUE = "kai.scheduler/queue"
 PRIORITY = "priorityClassName"
 PREEMPTIBILITY, PROTECTED = "kai.scheduler/preemptibility", "non-preemptible"
 MIN_MEMBER = "kai.scheduler/batch-min-member"
-"""Annotation of a Job: with so many pods it starts."""
+"""The Job annotation that sets the minimum number of pods needed to start."""
 SHARES = ("gpu-fraction", "gpu-memory")
-"""Annotations by which a pod asks for a part of a GPU. Such a pod names no resource and no claim."""
+"""Annotations with which a pod requests a GPU fraction from KAI, without any resource request or claim."""
 
 DELAY_KEY, STALENESS_KEY = "kai.scheduler/preemption-delay", "kai.scheduler/staleness-grace-period"
 DELAY = "preemptionDelay", DELAY_KEY
-"""Field of a PodGroup, and annotation: for how long nobody is evicted for a gang, so that a new node can come first."""
+"""The PodGroup field and annotation for how long a gang waits before preempting, so that a new node can arrive first."""
 STALENESS = "stalenessGracePeriod", STALENESS_KEY
-"""The same for how long a gang that has lost pods stays; a negative time means for good."""
+"""The PodGroup field and annotation for how long a gang that lost pods escapes eviction. Negative means forever."""
 
 CONSTRAINT, SUBGROUPS, LEAST_SUBGROUPS = "topologyConstraint", "subGroups", "minSubGroup"
 LEVEL, PREFERRED = "requiredTopologyLevel", "preferredTopologyLevel"
 
 BOOKKEEPING = ("parallelism", "completions", "backoffLimit", "markUnschedulable", "schedulingBackoff")
-"""Fields of KAI that say nothing about where and when pods start."""
+"""KAI PodGroup fields that do not affect where or when pods start."""
 
 PROTECTION = ("preemptibility", PROTECTED)
-"""The field of KAI that forbids evictions, with that value."""
+"""The KAI PodGroup field and value that forbid eviction."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subgroup:
-    """A PodGroup of KAI, or one of its subgroups.
+    """A node in the subgroup tree of a KAI PodGroup. The root is the PodGroup itself.
 
     Attributes
     ----------
     least : int
-        So many of its `children` have to start; so many pods where it has none.
+        The number of `children` that must start, or the number of pods for a leaf.
     """
 
     name: str
@@ -58,31 +58,34 @@ class Subgroup:
     children: tuple["Subgroup", ...] = ()
 
     def innermost(self) -> Iterator["Subgroup"]:
-        """Yield the subgroups that have the pods."""
+        """Yield the leaf subgroups, which contain the pods."""
         if not self.children:
             yield self
         for child in self.children:
             yield from child.innermost()
 
     def below(self) -> Iterator["Subgroup"]:
-        """Yield all subgroups below it, each before its children."""
+        """Yield all descendants in pre-order."""
         for child in self.children:
             yield child
             yield from child.below()
 
     def has_choice(self, of_nested: bool = False) -> bool:
-        """Return whether it, or one below, needs only some of its children; with `of_nested`, of some that have children."""
+        """Return whether this subgroup or a descendant needs only some of its children.
+
+        With `of_nested`, count only choices in which a child has children of its own.
+        """
         among = not of_nested or any(child.children for child in self.children)
         own = self.least < len(self.children) and among
         return own or any(child.has_choice(of_nested) for child in self.children)
 
     def lacks_children(self) -> bool:
-        """Return whether it, or one below, needs more children than it has: KAI then waits for more to be listed."""
+        """Return whether this subgroup or a descendant needs more children than it lists. KAI then waits for more."""
         return 0 < len(self.children) < self.least or any(child.lacks_children() for child in self.children)
 
 
 def read_aliases(item: dict[str, Any]) -> JsonDict:
-    """Project a Topology of KAI to its node labels by their aliases, the widest first; one without an alias is its own."""
+    """Map a KAI Topology's level aliases to node labels, coarsest first. A label without an alias maps to itself."""
     listed = (item.get("spec") or {}).get("levels") or ()
     return {each.get("alias") or each["nodeLabel"]: each["nodeLabel"] for each in listed if each.get("nodeLabel")}
 
@@ -100,7 +103,7 @@ TOPOLOGIES = watched_kinds.WatchedKind(
 
 
 class PodGroup(group_objects.PodGroup):
-    """Of scheduling.run.ai."""
+    """A KAI PodGroup (scheduling.run.ai)."""
 
     watch = group_objects.watch("scheduling.run.ai/v2alpha2", KIND, "podgroups.run.ai")
     parts_field, task_noun = SUBGROUPS, "subgroup"
@@ -121,7 +124,7 @@ class PodGroup(group_objects.PodGroup):
         return {pod.uid: near[self.task_of(pod)] for pod in members if self.task_of(pod) in near}
 
     def least(self) -> int:
-        """KAI reads no ``minMember`` beside subgroups."""
+        """Return the sum of the leaf subgroups' minimums, or ``minMember`` if there are no subgroups, as KAI does."""
         return max(1, sum(self.tasks().values())) if self.spec.get(SUBGROUPS) else super().least()
 
     def tasks(self) -> dict[str, int]:
@@ -141,12 +144,12 @@ class PodGroup(group_objects.PodGroup):
         return chosen.least, chosen
 
     def subgroups(self) -> Subgroup | None:
-        """Return the tree of its subgroups if it needs only some of them; None where it needs all."""
+        """Return the subgroup tree if some subgroups are optional, or None if all are required."""
         root = self._tree()
         return root if root is not None and root.has_choice() else None
 
     def stale(self, members: Iterable[pods.Pod]) -> dict[str, list[pods.Pod]]:
-        """Only innermost subgroups are stale, and only while all above them have their minimums."""
+        """Return the ungated pods of each leaf subgroup that is below its minimum while all its ancestors meet theirs."""
         root, members = self.subgroups(), list(members)
         if root is None or any(map(outlines.has_succeeded, members)):  # as in KAI: the group may be finishing
             return {}
@@ -154,7 +157,7 @@ class PodGroup(group_objects.PodGroup):
         placed: dict[str, list[pods.Pod]] = defaultdict(list)
         for pod in (pod for pod in members if not (pod.gone or pod.deleting)):
             has[self.task_of(pod)] += bool(pod.place)
-            beside[self.task_of(pod)] += not (pod.place or pod.has_devices)  # kube-scheduler may bind it any moment
+            beside[self.task_of(pod)] += not (pod.place or pod.has_devices)  # may be bound at any moment
             if pod.released:
                 placed[self.task_of(pod)].append(pod)
 
@@ -193,7 +196,7 @@ class PodGroup(group_objects.PodGroup):
             yield f"spec.{key}"
 
     def _unread_of_subgroups(self, planned: bool, parted: bool) -> Iterator[str]:
-        """Yield the fields of its subgroups, but for the levels that hold."""
+        """Yield the fields that are set on subgroups, except the required topology levels that Muster enforces."""
         near, whole = self._near(), self._parent_of_all() if planned else {}
         for part in self._subgroups():
             wanted = part.get(CONSTRAINT) or {}
@@ -204,9 +207,10 @@ class PodGroup(group_objects.PodGroup):
                 yield CONSTRAINT + ("" if wanted.get("topology") else " (it names no topology)")
 
     def _parent_of_all(self) -> JsonObject:
-        """Return the subgroup of KAI whose level is that of the gang: it has all pods, and some require another level.
+        """Return the subgroup whose topology level should become the gang's level, or {} if there is none.
 
-        Its domain lies inside that of the PodGroup, so it stands for both.
+        It must contain all pods and have a descendant that requires a different level. Its level is finer than the
+        PodGroup's, so enforcing it satisfies both.
         """
         outer = self._level(self.spec)
         listed, parent = {each["name"]: each for each in self._subgroups()}, self._tree()
@@ -218,7 +222,7 @@ class PodGroup(group_objects.PodGroup):
         return {}
 
     def _lies_inside(self, level: str, outer: str) -> bool:
-        """Return whether the domains of a level are known to be parts of those of the PodGroup's level, "" for none."""
+        """Return whether `level` is certainly finer than the PodGroup's level `outer`. This is true if `outer` is empty."""
         topology = str((self.spec.get(CONSTRAINT) or {}).get("topology") or "")
         own = list((self.objects.projected(TOPOLOGIES, topology) or {}).values()) if outer else []
         for order in (own, [*levels.COARSE, *levels.FINE]):
@@ -227,9 +231,9 @@ class PodGroup(group_objects.PodGroup):
         return not outer or level == levels.HOSTNAME != outer
 
     def _near(self) -> dict[str, outlines.Neighbours]:
-        """Return for each subgroup of KAI the outermost one, itself or above it, whose level holds for it.
+        """Map each subgroup to the outermost subgroup, itself or an ancestor, with whose pods it must share a domain.
 
-        A role shares one domain with others. So the level of a parent gives way where one below it requires another.
+        A role can share only one domain, so an ancestor's level is dropped if a descendant requires a different level.
         """
         own = {each["name"]: self._level(each) for each in self._subgroups()}
         near = {name: outlines.Neighbours(name, own[name]) for name in self.tasks() if own[name]}
@@ -248,7 +252,7 @@ class PodGroup(group_objects.PodGroup):
             below[str(each.get("parent") or "").lower()].append(each)
 
         def read(name: str, item: JsonObject, field: str) -> Subgroup:
-            # Each list of children is taken once, so a name that stands twice makes no circle.
+            # Each list of children is consumed once, so a duplicate name cannot create a cycle.
             children = tuple(read(each["name"], each, "spec.subGroups[]") for each in below.pop(name, ()))
             if not children:
                 return Subgroup(name, minimums.get(name, 0))
@@ -264,7 +268,10 @@ class PodGroup(group_objects.PodGroup):
         return list(listed)
 
     def _level(self, spec: JsonObject) -> str:
-        """Return the level that it or a subgroup requires; KAI needs a topology for that."""
+        """Return the required topology level of a PodGroup or subgroup spec, with aliases resolved.
+
+        Return "" if the spec names no Topology, which KAI needs too.
+        """
         wanted = spec.get(CONSTRAINT) or {}
         level = str(wanted.get(LEVEL) or "") if wanted.get("topology") else ""
         aliases = self.objects.projected(TOPOLOGIES, str(wanted["topology"])) if level else None
@@ -272,7 +279,7 @@ class PodGroup(group_objects.PodGroup):
 
 
 class Kai(interfaces.BatchScheduler):
-    """kai.scheduler, and Run:ai."""
+    """Reads the PodGroups, labels and annotations of the KAI and Run:ai schedulers."""
 
     watches, pod_group = (PodGroup.watch, TOPOLOGIES), PodGroup
     scheduler_names, domain = SCHEDULERS, "kai.scheduler"
@@ -293,7 +300,7 @@ class Kai(interfaces.BatchScheduler):
         return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else None
 
     def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
-        """The owner's precedes that of its pod."""
+        """Return KAI's queue key and the queue name. An owner's value overrides the pod's."""
         return QUEUE, group_labels.value(items, QUEUE)
 
     def guarantees(self, item: JsonObject) -> bool:
@@ -303,7 +310,7 @@ class Kai(interfaces.BatchScheduler):
         return _period_s(pod, objects, DELAY)
 
     def grace_s(self, members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None) -> float:
-        """The longest period of the pods counts, so it does not matter which of them is lost."""
+        """Return the longest staleness grace period among the pods, so that it does not matter which pod is lost."""
         unlike = {
             (pod.owner.uid, pod.annotations.get(GROUP), pod.annotations.get(STALENESS_KEY)): pod for pod in members
         }
@@ -319,10 +326,10 @@ class Kai(interfaces.BatchScheduler):
         for items in (source.carriers for source in unread_keys.without_group(sources)):
             name = group_labels.value(items, PRIORITY)
             named = objects.get(well_known.PRIORITY_CLASS, "", name) if name else None
-            of_kai = name and (named or group_labels.value(items, QUEUE))  # the label has no prefix
+            of_kai = name and (named or group_labels.value(items, QUEUE))  # the unprefixed label may not be KAI's
             if of_kai and (named or {}).get("value") != gang.priority:
                 yield f"the label {PRIORITY} is not read; for a priority, name the class in the pods' {unread_keys.PRIORITY}"
-        # A PodGroup that KAI has created from the annotation says the same in its fields.
+        # A PodGroup that KAI created from the annotation has the same minimum in its fields.
         for source in () if operator.of_batch_scheduler else sources:
             least = group_labels.value(source.items, MIN_MEMBER) or ""
             applies = least.isdecimal() and len(least) < 10 and gang.minimum == min(int(least), gang.size)
@@ -341,10 +348,10 @@ def of_subgroups(
     members: Sequence[pods.Pod],
     beside: Iterable[pods.Pod],
 ) -> task_minimums.Tasks:
-    """Return the subgroups of a PodGroup of KAI that needs only some of them.
+    """Choose which leaf subgroups of a KAI PodGroup with ``minSubGroup`` are required, optional or excluded.
 
-    Needed are those that have started, then those that lack the fewest pods, the smallest first. One with several
-    innermost subgroups is needed as soon as it has its pods: nothing lets several roles join together.
+    Started subgroups are required first, then the most complete, smallest first. A subgroup with several leaves is
+    required as soon as it has its pods, because several roles cannot join a running gang atomically.
     """
     there = task_minimums.counting(members, beside)
     has, started = Counter(map(of, there)), set(map(of, filter(task_minimums.has_started, there)))
@@ -388,7 +395,7 @@ def of_subgroups(
 def _period_s(
     pod: pods.Pod, objects: outlines.Objects, written: tuple[str, str], owner: JsonObject | None = None
 ) -> float:
-    """Return the first valid time of a pod's PodGroup, its owner and itself; 0 for none."""
+    """Return the first valid duration in a pod's PodGroup, its owners or the pod, or 0. `written` is (field, annotation)."""
     field, key = written
     group = batch_pod_groups.of(pod, objects)
     items = [(group and group.item) or {}, *group_labels.carriers(pod, objects, owner)]
@@ -398,6 +405,6 @@ def _period_s(
 
 
 def _valid_s(field: str, text: object) -> float | None:
-    """Return the time that is written for a field of KAI; None for one that KAI ignores, such as a negative delay."""
+    """Parse a KAI duration field into seconds. Return None for a value that KAI ignores, such as a negative delay."""
     period_s = group_objects.duration_s(text)
     return None if period_s is not None and period_s < 0 and field == DELAY[0] else period_s

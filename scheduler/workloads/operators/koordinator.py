@@ -1,6 +1,7 @@
-"""Koordinator: its PodGroups, quotas and network layers, and groups that start together.
+"""Koordinator support: PodGroups, quotas, network topology layers and linked groups.
 
-Each of those lists all of them in an annotation, on its pods or on its PodGroup. Those of one namespace are one gang.
+Linked groups must start together. Each lists all of them in an annotation on its pods or PodGroup. Linked groups in the
+same namespace form one gang.
 """
 
 import re
@@ -26,23 +27,23 @@ LINKED_GROUPS = "gang.scheduling.koordinator.sh/groups"
 GATHER = "gang.scheduling.koordinator.sh/network-topology-spec"
 """JSON with the layers of the network in which a gang has to stay."""
 MATCH_POLICIES = "gang.scheduling.koordinator.sh/match-policy", "pod-group.scheduling.sigs.k8s.io/match-policy"
-"""The first that has a value counts."""
+"""The match-policy annotations, in order of precedence."""
 ONCE_SATISFIED = "once-satisfied"
-"""The value with which only the first pods have to start together."""
+"""The match policy under which only a group's first pods must start together."""
 
 # Labels of pods.
 GROUP = "pod-group.scheduling.sigs.k8s.io"
 QUOTA, DEFAULT_QUOTA = "quota.scheduling.koordinator.sh/name", "koordinator-default-quota"
 PREEMPTIBLE = "quota.scheduling.koordinator.sh/preemptible"
-"""Only the value "false" forbids their eviction."""
+"""The pod label that forbids eviction if its value is "false"."""
 PROTECTED = "scheduling.koordinator.sh/disable-preemptible"
-"""The value "true" forbids their eviction, and says nothing of quotas."""
+"""The pod label that forbids eviction if its value is "true", without restricting quota borrowing."""
 
 NODE_LAYER = "NodeTopologyLayer"
 
 
 def read_layers(item: dict[str, Any]) -> tuple[tuple[str, str], ...]:
-    """Project a ClusterNetworkTopology to its layers from the node upwards, each with its node label; "" for several."""
+    """Return a ClusterNetworkTopology's (layer, node label) pairs from the node upward. The label is "" if not unique."""
     listed = {each.get("topologyLayer"): each for each in (item.get("spec") or {}).get("networkTopologySpec") or ()}
     layers, layer = [(NODE_LAYER, levels.HOSTNAME)], listed.pop(NODE_LAYER, {})
     while layer := listed.pop(layer.get("parentTopologyLayer") or "", {}):
@@ -63,13 +64,13 @@ NETWORKS = watched_kinds.WatchedKind(
 
 
 class PodGroup(group_objects.PodGroup):
-    """Of scheduling.sigs.k8s.io. Each pod names its quota itself."""
+    """A Koordinator PodGroup (scheduling.sigs.k8s.io). It has no queue, because each pod names its own quota."""
 
     watch = group_objects.watch("scheduling.sigs.k8s.io/v1alpha1", KIND, "podgroups.sigs.k8s.io")
     has_queue = False
 
     def was_satisfied(self, members: Iterable[pods.Pod]) -> bool:
-        """Return whether it needs its minimum only once, and a pod has succeeded since it was made."""
+        """Return whether the group has the once-satisfied policy and a planned pod has succeeded since its creation."""
         if self.item is None:
             return False
         made = self.item["metadata"].get("creationTimestamp", "")
@@ -80,7 +81,7 @@ class PodGroup(group_objects.PodGroup):
 
 
 class Koordinator(interfaces.BatchScheduler):
-    """koordinator.sh."""
+    """Reads Koordinator's PodGroups, labels and annotations."""
 
     watches, pod_group, domain = (PodGroup.watch, NETWORKS), PodGroup, "koordinator.sh"
     grouping_keys = name_keys = (GROUP, "gang.scheduling.koordinator.sh/name")
@@ -109,7 +110,7 @@ class Koordinator(interfaces.BatchScheduler):
         return _of_linked(identity.namespace, linked, members, objects) if linked else None
 
     def check(self, group: group_objects.PodGroup) -> None:
-        """A PodGroup can't start with one of another namespace: halves of two such sets would wait for ever."""
+        """Raise `BadInput` if a PodGroup is linked to a group in another namespace. Two such sets could deadlock."""
         others = listed(group.namespace, group.name, outlines.annotations(group.item or {}))
         if far := [name for name in others if is_elsewhere(group.namespace, name)]:
             raise bad_input.BadInput(
@@ -156,7 +157,7 @@ class Koordinator(interfaces.BatchScheduler):
 def _of_linked(
     namespace: str, linked: Sequence[str], members: Sequence[pods.Pod], objects: outlines.Objects
 ) -> task_minimums.Needs:
-    """Return the needs of linked groups, each of which is a task."""
+    """Compute the start requirements of linked groups, treating each group as a task with its own minimum."""
     minimums, awaited, beside = {}, {}, []
     own = {pod.uid for pod in members}
     for name in linked:
@@ -184,19 +185,19 @@ def _of_linked(
 
 
 def notes(pod: pods.Pod, group: group_objects.PodGroup | None) -> Mapping[str, str]:
-    """Return the annotations in which the links of a pod's group stand."""
+    """Return the PodGroup's annotations if they list linked groups, and the pod's annotations otherwise."""
     above = outlines.annotations(group.item or {}) if group is not None else {}
     return above if LINKED_GROUPS in above else pod.annotations
 
 
 def listed(namespace: str, name: str, annotations: Mapping[str, str]) -> list[str]:
-    """Return the other groups with which Koordinator starts a group, as they are written."""
+    """Return the sorted entries of Koordinator's linked-groups annotation, excluding the group itself."""
     written = re.findall(r'"([^"]+)"', annotations.get(LINKED_GROUPS, ""))
     return sorted(set(written) - {name, f"{namespace}/{name}"})
 
 
 def is_elsewhere(namespace: str, written: str) -> bool:
-    """Return whether a listed group is of another namespace."""
+    """Return whether a ``namespace/name`` entry refers to a different namespace."""
     return written.rpartition("/")[0] not in ("", namespace)
 
 
@@ -211,9 +212,10 @@ class _Gathering(msgspec.Struct, rename="camel"):
 
 
 def gathered(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[str, bool]:
-    """Return the level of the finest layer with ``MustGather``, "" for none, and whether nothing else is required.
+    """Return the level of the finest ``MustGather`` layer in Koordinator's annotation, and whether it is the only requirement.
 
-    It holds for all linked groups together, and gives way to a level that is written for Muster.
+    The level applies to all linked groups together. It is "" if there is none, or if a Muster or Kueue annotation sets
+    a level.
     """
     groups = (batch_pod_groups.named_by(pod, objects) for pod in members)
     above = [outlines.annotations(group.item) for group in groups if group and group.item]
@@ -225,7 +227,7 @@ def gathered(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[st
         rules = [rule for text in texts for rule in msgspec.json.decode(text, type=_Gathering).gather_strategy]
     except (msgspec.DecodeError, RecursionError):
         return "", False
-    labels = objects.projected(NETWORKS, "default") or ()  # Koordinator reads no other
+    labels = objects.projected(NETWORKS, "default") or ()  # Koordinator reads only this object
     layers = {layer: label if objects.is_level(label) else "" for layer, label in labels}
     must = {rule.layer for rule in rules if rule.strategy == "MustGather"}
     level = next((level for layer, level in layers.items() if layer in must), "")

@@ -1,4 +1,4 @@
-"""What the jobs of Kubeflow's training operator and MPI operator have in common: replica types, a run policy, conditions."""
+"""Shared code for the jobs of Kubeflow's training and MPI operators: replica types, run policy and conditions."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,7 +11,7 @@ from scheduler.workloads.groups import group_labels
 
 GROUP = "kubeflow.org"
 
-# Labels of pods. The MPI operator writes no type.
+# Pod labels. The MPI operator does not set the replica type.
 JOB_NAME = "training.kubeflow.org/job-name"
 REPLICA_TYPE = "training.kubeflow.org/replica-type"
 REPLICA_INDEX = "training.kubeflow.org/replica-index"
@@ -21,7 +21,7 @@ WORKER = "worker"
 
 
 class Kubeflow(interfaces.Operator):
-    """kubeflow.org."""
+    """Registers the role labels and job kinds that all Kubeflow jobs have in common."""
 
     task_labels = (REPLICA_TYPE, JOB_ROLE)
     unwatched_jobs = {
@@ -34,7 +34,7 @@ class Kubeflow(interfaces.Operator):
 
 
 def spec_types(kind: str, replica_specs: str, others: str) -> Mapping[str, str]:
-    """Return the `WorkloadOperator.spec_types` of a kind with some fields of its own."""
+    """Build the `WorkloadOperator.spec_types` schema of a Kubeflow job kind. `others` lists its extra spec fields."""
     return {
         f"{kind}Spec": f"{replica_specs}:KubeflowReplicas runPolicy {others}",
         "KubeflowReplicas": "Launcher:KubeflowReplica Master:KubeflowReplica Worker:KubeflowReplica",
@@ -43,13 +43,13 @@ def spec_types(kind: str, replica_specs: str, others: str) -> Mapping[str, str]:
 
 
 class TrainingJob(custom_workloads.CustomWorkload):
-    """A job with a role for each replica type. Only its workers can be elastic."""
+    """The base operator for Kubeflow jobs. Each replica type is a role, and only the workers can be elastic."""
 
     replica_specs: str
     """The field of the spec that has the replica types."""
 
     restart_policy = "Never"
-    """The default of a replica type."""
+    """The default ``restartPolicy`` of a replica type."""
 
     grouping_keys = (JOB_NAME,)
     failure_events = "FailedCreatePod or MPIJobFailed"
@@ -63,16 +63,17 @@ class TrainingJob(custom_workloads.CustomWorkload):
         return outlines.index(pod, REPLICA_INDEX)
 
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
-        """Return how many workers have to start beside the other pods.
+        """Return the minimum number of workers, given that the job has `others` non-worker pods.
 
-        ``minAvailable`` counts all pods. People also write the number of workers there, and mean all of them.
+        ``minAvailable`` counts all pods. Users also set it to the number of workers, meaning that all of them are
+        required.
         """
         policy = (spec.get("runPolicy") or {}).get("schedulingPolicy") or {}
         least = outlines.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
         return least - others if 0 < least < workers else workers
 
     def survives_eviction(self, item: JsonObject) -> bool:
-        """Return whether the job goes on: the operator takes an evicted pod for one that has failed."""
+        """Return whether no replica type has ``restartPolicy: Never``. The operator treats an evicted pod as failed."""
         policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
         return "Never" not in policies
 
@@ -86,7 +87,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
         return (replicas.get("template") or {} for replicas in self._replica_types(item).values())
 
     def _replica_types(self, item: JsonObject) -> dict[str, JsonObject]:
-        """Return the replica types by role, the one that leads first. The operators take their names in any case."""
+        """Return the replica specs by lower-cased type, leaders first. The operators match type names case-insensitively."""
         written = (item.get("spec") or {}).get(self.replica_specs) or {}
         ordered = sorted(written, key=lambda name: (not group_labels.LEADING.search(name.lower()), name.lower()))
         return {name.lower(): written[name] or {} for name in ordered}
@@ -114,7 +115,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
 
 
 def _part(role: str, where: str, replicas: JsonObject, seated: Sequence[outlines.IndexedPod]) -> outlines.RoleOutline:
-    """Return the role of a replica type without the pods that have succeeded, which nobody recreates."""
+    """Build the role of a replica type, omitting the indexes of succeeded pods, which are never recreated."""
     count = outlines.amount(replicas.get("replicas"), 1, where, "replicas")
     done = {seat.index for seat in seated if outlines.has_succeeded(seat.pod)}
     done -= {seat.index for seat in seated if not seat.pod.gone}

@@ -11,20 +11,21 @@ from scheduler.workloads.groups import group_outlines
 
 
 class KueuePodGroup(interfaces.GangOperator):
-    """Pods that name a pod group of Kueue."""
+    """The operator that forms a gang from the pods of a Kueue plain pod group."""
 
     kind, prefix = well_known.KUEUE_POD_GROUP, "kueue-podgroup"
 
     def owner_name(self, pod: pods.Pod) -> str:
-        """Kueue admits the pods of a StatefulSet before all exist, unless they say otherwise.
+        """Return the pod's Kueue pod group, or "" for a StatefulSet pod that Kueue admits before the whole group exists.
 
-        Such a set may create a pod only after the one before is ready, so a gang of all its pods would wait for ever.
+        A StatefulSet may create each pod only after the previous one is ready, so a gang of all its pods would wait
+        forever.
         """
         whole = well_known.KUEUE_TOTAL in pod.annotations and pod.annotations.get(well_known.KUEUE_FAST) != "true"
         return identities.kueue_group_of(pod) if whole or pod.owner.kind != "StatefulSet" else ""
 
     def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
-        """All pods own the Workload, none of them as its controller."""
+        """Return the pod group's gang if the Workload is owned only by pods and has no controller, else None."""
         metadata = item["metadata"]
         of_pods = not owner.kind and {each.get("kind") for each in metadata.get("ownerReferences") or ()} == {"Pod"}
         return self.identity(metadata.get("namespace", ""), metadata["name"]) if of_pods else None
@@ -32,10 +33,10 @@ class KueuePodGroup(interfaces.GangOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline a plain pod group of Kueue, whose pods carry its size.
+        """Describe the gang of a Kueue plain pod group, whose size is annotated on its pods.
 
-        Where pods of a StatefulSet count in that size and are placed alone, the gang is the other pods that exist: the set
-        may make its next pod only when these run.
+        If the size includes StatefulSet pods that are placed individually, the gang has only the other existing pods,
+        because the set may not create its next pod until these run.
         """
         where = f"pod group {identity.namespace}/{identity.owner}"
         size = group_outlines.agreed_size(members, well_known.KUEUE_TOTAL, where)
@@ -48,7 +49,7 @@ class KueuePodGroup(interfaces.GangOperator):
 
 
 class PrebuiltWorkload(interfaces.GangOperator):
-    """A Workload that stands for itself until it has its job. No pod is in its gang."""
+    """The operator for the podless placeholder gang of a prebuilt Kueue Workload that has no job yet."""
 
     kind, prefix = identities.PREBUILT, "workload"
 
@@ -68,14 +69,14 @@ class PrebuiltWorkload(interfaces.GangOperator):
 def _sized(
     identity: observed_gangs.Identity, seated: tuple[outlines.IndexedPod, ...], where: str, size: int, key: str
 ) -> outlines.GangOutline:
-    """Return the gang of so many pods, less those that succeeded; Kueue counts those that were deleted too.
+    """Describe a gang of `size` pods minus the succeeded pods. Like Kueue, count succeeded pods that are being deleted.
 
     Raises
     ------
     NotYet
-        More pods live than that, and Kueue still holds some back: it deletes those that are too many.
+        There are too many active pods, but Kueue still gates the excess and will delete it.
     BadInput
-        More pods live than that.
+        Too many active pods have passed Kueue's gate.
     """
     size -= sum(seat.pod.phase == "Succeeded" for seat in seated)
     living = [seat.pod for seat in seated if not seat.pod.gone and not seat.pod.deleting]

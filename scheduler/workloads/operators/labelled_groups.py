@@ -1,6 +1,7 @@
-"""Pods that name their group in the way of another scheduler: they are one gang where they or a PodGroup say its minimum.
+"""Forms gangs from pods with another scheduler's group labels, if the pods or a PodGroup declare a minimum.
 
-Other labels refuse no pod. Operators and Spark write them whatever the scheduler is, also on workloads that need no others.
+A group label without a minimum never blocks a pod. Operators and Spark set such labels for any scheduler, even on
+workloads that need no gang.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -24,11 +25,11 @@ from scheduler.workloads.groups import batch_pod_groups, group_labels, group_out
 KIND = "Group"
 
 JOINT = "+"
-"""Joins the names of linked groups, which are one gang. No object and no label value has it in its name."""
+"""The separator between the names of linked groups in a gang's owner name. Object names and labels cannot contain it."""
 
 
 class BatchGroup(interfaces.GroupOperator):
-    """The gangs of every `BatchScheduler`."""
+    """The operator that forms gangs from the pod groups of every `BatchScheduler`, such as Volcano and KAI."""
 
     kind, prefix = KIND, "group"
     of_batch_scheduler = provisional = gates_members = True
@@ -39,7 +40,7 @@ class BatchGroup(interfaces.GroupOperator):
     def adopt(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
     ) -> observed_gangs.Identity | None:
-        """Linked groups, and groups that only their PodGroups tell of."""
+        """Return the gang for a pod that is in linked groups or whose group is defined only by a PodGroup object, else None."""
         if not (own.provisional and group_rules.key_of(pod)) or identities.is_cleanup(pod):
             return None
         group = batch_pod_groups.of(pod, objects)
@@ -52,7 +53,7 @@ class BatchGroup(interfaces.GroupOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline the gang of the pods that exist, from their minimum on, as that of a PodGroup."""
+        """Describe a gang of the group's existing pods, with the minimums and topology from its labels or PodGroups."""
         groups = batch_pod_groups.all_named_by(members, objects)
         only = groups[0] if len(groups) == 1 and JOINT not in identity.owner else None
         where = only.where if only else f"group {identity.namespace}/{identity.owner}"
@@ -98,7 +99,7 @@ class BatchGroup(interfaces.GroupOperator):
         return max(in_all, task_minimums.lacking(needs.tasks, members, needs.beside))
 
     def disagreement(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
-        """Once the gang has started, a rollout may change the minimums."""
+        """Return a message if the pods declare different minimums. A started gang is exempt, as a rollout may change them."""
         members = [member.pod for member in workload.members]
         groups = [] if any(pod.released for pod in members) else sorted(set(map(group_labels.name_of, members)))
         texts = (
@@ -114,7 +115,7 @@ class BatchGroup(interfaces.GroupOperator):
     def may_restart(
         self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
     ) -> bool:
-        """So it may while it has a PodGroup that nobody has deleted."""
+        """Return whether the group's PodGroup still exists and is not being deleted, so that the job may restart."""
         kinds = {group.watch.kind for group in operators.registry().groups_by_key.values()}
         items = (objects.get(kind, identity.namespace, identity.owner) for kind in sorted(kinds))
         return any(item is not None and "deletionTimestamp" not in item["metadata"] for item in items)
@@ -142,7 +143,7 @@ def _needs(
 
 
 def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Neighbours]) -> outlines.GangOutline:
-    """Return a gang whose pods know with which others they share a domain; `near` is by UID."""
+    """Attach to each pod in an outline the subgroup with which it must share a domain. `near` is keyed by pod UID."""
     if not near:
         return whole
     [part] = whole.parts
@@ -151,12 +152,12 @@ def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Ne
 
 
 def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:
-    """Return the labels and annotations of the PodGroups of some pods, as those of one object.
+    """Merge the labels and annotations of the pods' PodGroups into one object.
 
     Raises
     ------
     BadInput
-        Linked PodGroups ask Muster for different things.
+        Linked PodGroups have conflicting values for a key that Muster reads.
     """
     merged: dict[str, dict[str, str]] = {"labels": {}, "annotations": {}}
     for group in batch_pod_groups.all_named_by(members, objects):

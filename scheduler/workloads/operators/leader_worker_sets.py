@@ -1,11 +1,12 @@
-"""One replica of a LeaderWorkerSet as a gang, or as two where the workers come after the leader.
+"""Treats each LeaderWorkerSet replica as one gang, or as two if the workers are created after the leader.
 
-With ``startupPolicy: LeaderReady`` the controller makes the workers when the leader is ready, with ``exclusive-topology``
-when it has a node. A gang of the whole group would then wait for ever: the leader is a gang of its own, and the
-workers are a second one in the domain that the leader is in.
+The controller creates the workers when the leader is ready (``startupPolicy: LeaderReady``) or bound
+(``exclusive-topology``). A single gang would then wait forever, so the leader is one gang and the workers are a second
+gang in the leader's domain.
 
-Subgroups with a topology are segments of the workers. The first one may have the leader in it, which can ask for something
-else, or be one pod too many: its workers are then a role of their own that shares a domain with the leader.
+Subgroups with a topology become segments: runs of consecutive workers that share a domain. The first subgroup may
+include the leader, which can have different requests or be an extra pod. Its workers then form a separate role that
+shares the leader's domain.
 """
 
 import math
@@ -62,10 +63,10 @@ _INDEX = re.compile(r"[0-9]{1,9}", re.ASCII)
 
 WORKERS = "workers"
 WORKER, BESIDE = "worker", "worker-beside-leader"
-"""Roles; the first is also Kueue's pod set of both."""
+"""The worker role names. Both roles belong to the Kueue pod set named by `WORKER`."""
 FIRST = "subgroup 0"
 CLUSTER = "cluster"
-"""The level that each fleet has, with one domain."""
+"""The root topology level, which always exists and has a single domain."""
 AMONG_PODS = (
     names.REQUIRED_LEVEL,
     names.PREFERRED_LEVEL,
@@ -76,11 +77,11 @@ AMONG_PODS = (
     well_known.KUEUE_SLICE_LEVEL,
     well_known.KUEUE_SLICE_LAYERS,
 )
-"""Annotations that say where the pods of a template are to each other."""
+"""Annotations that constrain the placement of a template's pods relative to each other."""
 
 
 class LeaderWorkerSet(interfaces.WorkloadOperator):
-    """leaderworkerset.x-k8s.io."""
+    """The operator that treats each LeaderWorkerSet replica as a gang."""
 
     kind, prefix, suffix = KIND, "lws", r"\d+"
     watches = (SETS, REVISIONS)
@@ -97,7 +98,10 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         return pod.labels.get(NAME, "")
 
     def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
-        """A leader is called ``<set>-<group>``, so its group is known before the set's webhook has written the label."""
+        """Return the gang of the pod's replica, from its group index label or else its name.
+
+        A leader is named ``<set>-<group>``, so this works before the set's webhook has added the label.
+        """
         group = pod.labels.get(GROUP_INDEX) or pod.name.removeprefix(f"{owner}-")
         return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) else None
 
@@ -111,7 +115,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         return (replica(namespace, name, str(group)) for group in range(count))
 
     def workload_owner(self, metadata: JsonObject) -> pods.Owner | None:
-        """Kueue makes the set an owner but not the controller. MultiKueue's copy has it in annotations."""
+        """Return a Workload's LeaderWorkerSet, from a non-controller owner reference or a MultiKueue copy's annotations."""
         notes = metadata.get("annotations") or {}
         if identities.is_copy(metadata) and notes.get(well_known.KUEUE_OWNER_KIND, "").endswith(f"Kind={KIND}"):
             return pods.Owner(kind=KIND, name=notes.get(well_known.KUEUE_OWNER_NAME, ""))
@@ -128,7 +132,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline the gangs of a replica, that with the leader first."""
+        """Describe a replica as one gang, or as a leader gang followed by a worker gang."""
         item = outlines.required(objects, KIND, identity.namespace, identity.owner)
         where = f"LeaderWorkerSet {identity.namespace}/{identity.owner}"
         spec = item["spec"]
@@ -158,7 +162,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         return identity.name, ""
 
     def owns_group(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
-        """The set creates a PodGroup for each replica and revision."""
+        """Return whether `group` is named like the PodGroup that the set creates for this replica and a revision."""
         return f"{group}-".startswith(f"{identity.owner}-{pod.labels.get(GROUP_INDEX)}-")
 
     def subgroup(self, pod: pods.Pod) -> str | None:
@@ -176,7 +180,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         return _is_replica(identity, replicas) or _is_surge(identity, item, replicas, objects)
 
     def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
-        """The last replicas are updated first."""
+        """Return whether a lower-numbered replica of another revision holds devices. Rollouts update the highest first."""
         return any(
             pod.namespace == own.namespace and pod.node and pod.has_devices and not (pod.gone or pod.deleting)
             for own in (member.pod for member in workload.members[:1])
@@ -185,7 +189,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         )
 
     def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
-        """The StatefulSet of the workers was scaled by hand, which nobody undoes."""
+        """Return a message if the workers' StatefulSet was scaled by hand, which no controller reverts, else ""."""
         for leader in _leaders(self.first_stage(identity), objects):
             size, ordinals = leader.annotations.get(SIZE, ""), objects.ordinals(leader.namespace, leader.name)
             if ordinals and size.isdecimal() and len(size) < 10 and len(ordinals) != int(size) - 1:
@@ -200,7 +204,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
 
 
 def replica(namespace: str, name: str, group: str) -> observed_gangs.Identity:
-    """Return the identity of one replica; its name leaves space for that of a stage."""
+    """Return the gang identity of one replica. The name is short enough for a stage suffix."""
     return observed_gangs.Identity(
         namespace, gang_names.fitting(f"lws-{name}-{group}", gang_names.LENGTH - 9), KIND, name
     )
@@ -216,10 +220,12 @@ def _leaders(identity: observed_gangs.Identity, objects: outlines.Objects) -> li
 
 
 def _is_surge(identity: observed_gangs.Identity, item: JsonObject, replicas: int, objects: outlines.Objects) -> bool:
-    """Return whether a gang is an extra replica that a rollout still needs; with a partition that may be for days.
+    """Return whether a gang is a surge replica that a rolling update still needs.
 
-    The status counts the replicas that are not updated. The set also keeps extra ones for those that are not ready, and of
-    that only a leader tells which is not deleted.
+    With a partition, this can last for days.
+
+    The status shows how many replicas are not updated. The set also keeps surge replicas for unready ones, which is
+    only visible from a leader that is not being deleted.
     """
     rule = (item["spec"].get("rolloutStrategy") or {}).get("rollingUpdateConfiguration") or {}
     surge = min(replicas, math.ceil(_scaled(rule.get("maxSurge"), replicas)))
@@ -232,7 +238,7 @@ def _is_surge(identity: observed_gangs.Identity, item: JsonObject, replicas: int
 
 
 def _scaled(value: object, replicas: int) -> float:
-    """Return a number of replicas that may be written as a percentage; 0 for anything else."""
+    """Resolve an integer or a percentage of `replicas` to a number. Return 0 for an invalid value."""
     text = str(value)
     digits = text.removesuffix("%")
     number = int(digits) if digits.isdecimal() and len(digits) <= 10 else 0
@@ -240,7 +246,7 @@ def _scaled(value: object, replicas: int) -> float:
 
 
 def _is_replica(identity: observed_gangs.Identity, replicas: int) -> bool:
-    """Return whether a gang is one of the first replicas of its set; a long name ends in a digest, not in the index."""
+    """Return whether a gang's replica index is below `replicas`. This also works for long names that end in a hash."""
     group = identity.name.removeprefix(f"lws-{identity.owner}-")
     if group.isdigit() and identity == replica(identity.namespace, identity.owner, group):
         return int(group) < replicas
@@ -250,7 +256,7 @@ def _is_replica(identity: observed_gangs.Identity, replicas: int) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Group:
-    """One replica: its size, its template, and its pods that are of the leader's revision of it."""
+    """One LeaderWorkerSet replica: its size, its template, and its pods that have the leader's revision."""
 
     template: JsonObject
     where: str
@@ -259,7 +265,7 @@ class _Group:
 
 
 def _group(template: JsonObject, where: str, members: Sequence[pods.Pod], revisions: Sequence[JsonObject]) -> _Group:
-    """Put a group together; while a new size is rolled out, groups that are still old keep theirs."""
+    """Assemble a replica from its pods. During a rollout, an old replica keeps its old size and templates."""
     seated = tuple(outlines.IndexedPod(outlines.index(member, WORKER_INDEX), member) for member in members)
     leader = max(
         (seat.pod for seat in seated if seat.index == 0), key=lambda pod: (not pod.deleting, pod.created), default=None
@@ -276,9 +282,9 @@ def _group(template: JsonObject, where: str, members: Sequence[pods.Pod], revisi
 
 
 def _as_of(revision: str | None, template: JsonObject, revisions: Sequence[JsonObject]) -> JsonObject:
-    """Return a set's ``leaderWorkerTemplate`` with the pod templates of a revision, if that is known.
+    """Return the ``leaderWorkerTemplate`` with the pod templates of the given ControllerRevision, if that is cached.
 
-    Workers are made from the revision of their leader. Below a ``partition`` that may be an old one for good.
+    Workers are created from their leader's revision. Below a ``partition``, that may stay an old revision indefinitely.
     """
     for item in revisions:
         then = ((item.get("data") or {}).get("spec") or {}).get("leaderWorkerTemplate")
@@ -288,9 +294,9 @@ def _as_of(revision: str | None, template: JsonObject, revisions: Sequence[JsonO
 
 
 def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
-    """Return the size of a group by its newest worker, else by its leader; `wanted` is that of the set.
+    """Return a replica's size from the annotation on its newest worker, else its leader, else the set's size `wanted`.
 
-    An old leader that is made again during a rollout still names the old size, but gets the workers of the new one.
+    An old leader that is recreated during a rollout still has the old size, but gets workers for the new size.
     """
     living = [pod for pod in workers if not (pod.gone or pod.deleting)]
     if wanted == 1 and not workers:
@@ -301,10 +307,10 @@ def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
 
 
 def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
-    """Return whether the workers that run were placed after their leader; None if none of them tells.
+    """Return whether the existing workers were placed as a separate gang after their leader, or None if none is placed.
 
-    A new ``startupPolicy`` makes no new pods, so it holds only for the next ones. Those that end count too: their devices
-    are still those of the gang that they were placed with.
+    Changing ``startupPolicy`` does not recreate pods, so it only affects future pods. Terminating workers count too,
+    because their devices still belong to the gang that they were placed with.
     """
     workers = (seat.pod for seat in group.seated if seat.index and not seat.pod.gone)
     placed = {pod.labels.get(names.GANG) for pod in workers if pod.released}
@@ -314,14 +320,15 @@ def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
 
 
 def of_subgroup(term: pod_spreading.AffinityTerm) -> bool:
-    """Return whether a term is one that the set's webhook writes for a subgroup."""
+    """Return whether the LeaderWorkerSet webhook added this affinity term for a subgroup."""
     return any(label.key == SUBGROUP_KEY for label in term.pods.labels)
 
 
 def _without_leader_affinity(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod:
-    """Return a pod of a subgroup without its affinity to the others, unless kube-scheduler has placed its leader.
+    """Remove a subgroup pod's affinity to its peers, unless kube-scheduler placed the leader of that subgroup.
 
-    Its segment takes a replacement to them. With the affinity it would ask for other nodes than they do, and be in none.
+    The segment constraint already places a replacement with its peers. With the affinity, its node constraints would
+    differ from theirs, and it would belong to no segment.
     """
     if not any(map(of_subgroup, pod.affinity)):
         return pod
@@ -334,7 +341,7 @@ def _without_leader_affinity(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod
 
 
 def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outlines.GangOutline:
-    """Return leader and workers as one gang; as one role where they are of one template, and a rule runs across both."""
+    """Describe leader and workers as one gang. They form a single role if they share a template and a topology rule."""
     segment, beside = _segment(group, level), _beside_leader(group, level)
     alike = not group.template.get("leaderTemplate") or _older_than_leader_template(group)
     across = _includes_leader(group) and beside < segment.size if segment else _share_topology(whole, group)
@@ -355,7 +362,10 @@ def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outline
 
 
 def _older_than_leader_template(group: _Group) -> bool:
-    """Return whether a leader was made from the workers' template: it has segments, which no pod alone can fill."""
+    """Return whether the leader pod was created from the worker template, before a ``leaderTemplate`` was added.
+
+    The evidence is a segment size above 1, which a single pod cannot fill.
+    """
     template = outlines.annotations(group.template.get("leaderTemplate") or {})
     leaders = [seat.pod.annotations for seat in group.seated if seat.index == 0]
     keys = names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE
@@ -363,7 +373,7 @@ def _older_than_leader_template(group: _Group) -> bool:
 
 
 def _share_topology(whole: outlines.GangOutline, group: _Group) -> bool:
-    """Return whether leader and workers ask for a topology, and for the same; an old leader may be of another template."""
+    """Return whether leader and workers have the same, non-empty topology request. An old leader's may differ."""
     template = outlines.annotations(group.template.get("workerTemplate") or {})
     said = [seat.pod.annotations for seat in group.seated if not seat.pod.gone] or [template]
     asked = {tuple(notes.get(key) for key in AMONG_PODS) for notes in said}
@@ -372,14 +382,14 @@ def _share_topology(whole: outlines.GangOutline, group: _Group) -> bool:
 
 
 def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[outlines.GangOutline, ...]:
-    """Return the gang of the leader, and that of the workers, which are bound to its domains."""
+    """Split a replica into a leader gang and a worker gang that is constrained to the leader's domains."""
     sources = (whole.item, group.template.get("workerTemplate") or {})
     required = whole.required or next(
         filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
     )
     beside, node = _beside_leader(group, level), ranks.node_of_leader(group.seated, 0)
     followers = gangs.Followers(required or _leader_affinity_label(group) or CLUSTER, group.size - 1)
-    # The leader can't be moved to a domain that holds its subgroup.
+    # The leader cannot move later, so its domain must have capacity for its subgroup.
     if beside and (not required or group.template.get("leaderTemplate")):
         followers = gangs.Followers(level, beside)
     parts = tuple(replace(part, numbers=range(1, len(part.slots) + 1)) for part in _workers(group, level))
@@ -390,7 +400,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
         replace(
             whole,
             identity=identities.staged(whole.identity, WORKERS),
-            apart=None,  # they go where their leader is
+            apart=None,  # the workers follow their leader
             parts=parts,
             within=tuple(observed_gangs.AssignedDomain(role, at, node=node) for role, at in levels.items() if at),
         ),
@@ -398,7 +408,7 @@ def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[
 
 
 def _leader_affinity_label(group: _Group) -> str:
-    """Return the node label of which the workers' affinity wants the value of their own leader; "" for none."""
+    """Return the topology key of the workers' required pod affinity to their own leader, or ""."""
     template = group.template.get("workerTemplate") or {}
     for leader in (seat.pod for seat in group.seated if seat.index == 0):
         own = {key: value for key, value in leader.labels.items() if key in (NAME, GROUP_INDEX, GROUP_KEY)}
@@ -411,9 +421,10 @@ def _leader_affinity_label(group: _Group) -> str:
 
 
 def _shares_level(whole: outlines.GangOutline, group: _Group) -> bool:
-    """Return whether the level that the workers require is for their leader too.
+    """Return whether the topology level that the workers require also applies to their leader.
 
-    A leader without devices goes wherever kube-scheduler likes, and one for other nodes looks for no room for them.
+    It does not if the leader has no devices, because kube-scheduler places it freely. A leader that targets different
+    nodes reserves no capacity for the workers.
     """
     leader, workers = (
         _leader(group),
@@ -432,7 +443,7 @@ def _leader(group: _Group) -> outlines.RoleOutline:
 
 
 def _followed(group: _Group, followers: gangs.Followers) -> outlines.RoleOutline:
-    """Return the leader with its followers; without them where they are for other nodes than it."""
+    """Return the leader's role with a reservation for its future workers, unless they target different nodes."""
     leader, template = _leader(group), group.template.get("workerTemplate") or {}
     if not group.template.get("leaderTemplate"):
         return replace(leader, followers=followers)
@@ -442,7 +453,7 @@ def _followed(group: _Group, followers: gangs.Followers) -> outlines.RoleOutline
 
 
 def _workers(group: _Group, level: str) -> tuple[outlines.RoleOutline, ...]:
-    """Return the workers of the leader's subgroup and the others, as far as there are any."""
+    """Return the non-empty worker roles: the workers in the leader's subgroup, and all other workers."""
     template, border = group.template.get("workerTemplate") or {}, 1 + _beside_leader(group, level)
     beside = replace(_part(group, WORKER, range(1, border), template), role=BESIDE)
     others = _exclusively(_part(group, WORKER, range(border, group.size), template), _segment(group, level))
@@ -455,9 +466,10 @@ def _includes_leader(group: _Group) -> bool:
 
 
 def _beside_leader(group: _Group, level: str) -> int:
-    """Return how many workers share the domain of the leader's subgroup.
+    """Return how many workers are in the leader's subgroup and must share its domain.
 
-    Where the subgroups divide the workers, as those of one pod always do, the leader is an extra pod in the first one.
+    If the subgroup size divides the number of workers, as size 1 always does, the leader is an extra pod in the first
+    subgroup.
     """
     segment = _segment(group, level)
     if segment is None or not _includes_leader(group):
@@ -466,18 +478,18 @@ def _beside_leader(group: _Group, level: str) -> int:
 
 
 def _level_of_workers(group: _Group) -> str:
-    """Return the level that their template wants all workers to share, in whichever role they are; "" for none."""
+    """Return the required topology level in the worker template's annotations, or "". It spans all worker roles."""
     notes = outlines.annotations(group.template.get("workerTemplate") or {})
     return notes.get(names.REQUIRED_LEVEL) or notes.get(well_known.KUEUE_REQUIRED) or ""
 
 
 def _exclusively(part: outlines.RoleOutline, segment: gangs.Segment | None) -> outlines.RoleOutline:
-    """Return a role whose subgroups each have a domain for themselves."""
+    """Return the role constrained so that each subgroup (`segment`) gets its own domain."""
     return replace(part, segment=segment, spread=gangs.Spread(segment.level, segment.size) if segment else None)
 
 
 def _segment(group: _Group, level: str) -> gangs.Segment | None:
-    """Return the subgroups as segments; without a level they are only numbers for the program inside."""
+    """Return the subgroup size and level as a `Segment`, or None. Without a level, subgroups do not affect placement."""
     policy = group.template.get("subGroupPolicy") or {}
     size = outlines.amount(
         policy.get("subGroupSize"), 0, group.where, "spec.leaderWorkerTemplate.subGroupPolicy.subGroupSize"

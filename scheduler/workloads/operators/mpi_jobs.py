@@ -18,7 +18,7 @@ LAUNCHER = "launcher"
 
 
 class MPIJob(kubeflow.TrainingJob):
-    """kubeflow.org."""
+    """The operator that treats a Kubeflow MPIJob's launcher and workers as one gang."""
 
     kind, prefix, replica_specs = KIND, "mpijob", "mpiReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, KIND, "v2beta1", "v1"),)
@@ -32,7 +32,7 @@ class MPIJob(kubeflow.TrainingJob):
     def adopt(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
     ) -> observed_gangs.Identity | None:
-        """The pod of the launcher's Job goes where the workers go. Kubernetes may have given that Job a PodGroup."""
+        """Move the launcher Job's pod into the MPIJob's gang, ignoring any PodGroup that Kubernetes created for that Job."""
         name = pod.labels.get(kubeflow.JOB_NAME, "")
         if (
             own.kind != jobs.KIND
@@ -47,7 +47,10 @@ class MPIJob(kubeflow.TrainingJob):
         return pod.labels.get(kubeflow.REPLICA_TYPE) or pod.labels.get(kubeflow.JOB_ROLE, "")
 
     def index_of(self, pod: pods.Pod) -> int | None:
-        """The label of a worker counts the launcher too under ``runLauncherAsWorker``, and v1 has none; names are reliable."""
+        """Return a worker's index from its name suffix, or 0 for the launcher.
+
+        The index label is unreliable: it also counts the launcher under ``runLauncherAsWorker``, and v1 lacks it.
+        """
         number = pod.name.rpartition("-")[2]
         return int(number) if self.role_of(pod) == kubeflow.WORKER and number.isdecimal() else 0
 
@@ -55,7 +58,10 @@ class MPIJob(kubeflow.TrainingJob):
         return workers if _waits_for_workers(spec) else super().least_workers(spec, where, workers, others)
 
     def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
-        """A launcher without devices is not waited for: its Job may pause for minutes before it replaces one."""
+        """Yield the roles, omitting an absent launcher without devices.
+
+        Its Job may back off for minutes before replacing it.
+        """
         for part in super().parts(item, where, members):
             counts = part.role != LAUNCHER or outlines.has_devices(part.template)
             if counts or any(not seat.pod.gone for seat in part.seated):
@@ -64,7 +70,10 @@ class MPIJob(kubeflow.TrainingJob):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Workers start without a launcher that waits for them, and keep capacity for it if it is like one of them."""
+        """Describe the gang. Under ``WaitForWorkersReady``, the workers start without the launcher.
+
+        They reserve capacity for it if it has the same requests as a worker.
+        """
         [whole] = super().outline(identity, members, objects)
         by_role = {part.role: part for part in whole.parts}
         launcher, workers = by_role.get(LAUNCHER), by_role.get(kubeflow.WORKER)
@@ -77,7 +86,7 @@ class MPIJob(kubeflow.TrainingJob):
         return (replace(whole, parts=(replace(launcher, slots=(), numbers=()), workers)),)
 
     def survives_eviction(self, item: JsonObject) -> bool:
-        """The MPI operator recreates deleted workers whatever their restart policy is."""
+        """Always return True, because the MPI operator recreates deleted workers regardless of their restart policy."""
         return True
 
 

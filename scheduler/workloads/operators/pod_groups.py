@@ -1,4 +1,4 @@
-"""PodGroups of scheduling.k8s.io. What kube-scheduler asks of their pods in gangs of any kind is in `group_rules`."""
+"""Native PodGroups (scheduling.k8s.io) as gangs. `group_rules` has the rules that kube-scheduler enforces on their pods."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -22,7 +22,7 @@ MIN_COUNT = "spec.schedulingPolicy.gang.minCount"
 
 
 class PodGroup(interfaces.GroupOperator):
-    """The group in a pod's ``spec.schedulingGroup``."""
+    """The operator that forms a gang from the pods that reference one PodGroup in ``spec.schedulingGroup``."""
 
     kind, prefix = KIND, "podgroup"
     watches = (
@@ -43,16 +43,16 @@ class PodGroup(interfaces.GroupOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline a PodGroup of scheduling.k8s.io, v1beta1 or v1alpha3. Policy ``basic`` asks for no more than one pod."""
+        """Describe the gang of a native PodGroup. With the ``basic`` policy, the minimum is one pod."""
         item = outlines.required(objects, well_known.POD_GROUP, identity.namespace, identity.owner)
         where, spec = f"PodGroup {identity.namespace}/{identity.owner}", item.get("spec") or {}
         check_alone(identity, item, objects)
         least = outlines.amount(outlines.gang_rule(item).get("minCount"), 0, where, MIN_COUNT) or 1
         least = group_outlines.remaining(least, identity.namespace, identity.owner, members, objects)
         members = recreated_owners.without_former(members, item)
-        # kube-scheduler counts no pod that has ended, and binds none below the minimum.
+        # kube-scheduler ignores finished pods, and binds no pod while the group is below its minimum.
         waits = any(not (member.node or member.gone) for member in members)
-        # The API server counts no generations of this kind. New pods wait for a raised minimum anyway, by `keeps`.
+        # This kind has no `metadata.generation`. `keeps` already makes new pods wait for a raised minimum.
         whole = group_outlines.of_any_pods(identity, members, where, least, keeps=waits, edited=False)
         if disruptions.only_whole(spec):
             whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
@@ -80,14 +80,14 @@ class PodGroup(interfaces.GroupOperator):
 
 
 def check_alone(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> None:
-    """Check that a PodGroup may start by itself: the group above it has no gang rule, and asks for nothing else.
+    """Check that a PodGroup whose parent has no gang policy can be scheduled independently.
 
     Raises
     ------
     NotYet
-        The group above is not there.
+        The parent group does not exist.
     BadInput
-        It wants groups that start one by one in one domain, or is itself part of a group.
+        The parent has a topology constraint or a parent of its own.
     """
     parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
     if not parent:

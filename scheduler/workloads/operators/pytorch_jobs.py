@@ -11,11 +11,11 @@ from scheduler.workloads import custom_workloads, outlines
 from scheduler.workloads.operators import kubeflow
 
 NNODES = re.compile(r"""--nnodes[=\s]+["']?([^\s"':;]+)""")
-"""torchrun's option, with its only number or the lower one."""
+"""Matches torchrun's ``--nnodes`` option, and captures its single value or its lower bound."""
 
 
 class PyTorchJob(kubeflow.TrainingJob):
-    """kubeflow.org."""
+    """The operator that treats a Kubeflow PyTorchJob as a gang."""
 
     kind, prefix, replica_specs = "PyTorchJob", "pytorchjob", "pytorchReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
@@ -23,10 +23,11 @@ class PyTorchJob(kubeflow.TrainingJob):
     spec_types = kubeflow.spec_types(kind, replica_specs, "elasticPolicy nprocPerNode")
 
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
-        """``elasticPolicy`` counts the nodes of torchrun, of which the master is one; one bound stands for both.
+        """Return the minimum number of workers from ``elasticPolicy``, raised to any ``--nnodes`` in the commands.
 
-        The operator passes it in a variable, which ``--nnodes`` overrides. Published recipes have ``minReplicas: 1`` beside
-        a fixed ``--nnodes``: fewer pods would wait for the others on their GPUs.
+        Both count the master as a node, and ``minReplicas`` defaults to ``maxReplicas``. ``--nnodes`` overrides the
+        variable that the operator sets. Published recipes combine ``minReplicas: 1`` with a fixed ``--nnodes``, so
+        fewer pods would hold GPUs while waiting for the rest.
         """
         policy = spec.get("elasticPolicy") or {}
         nodes = outlines.amount(policy.get("minReplicas", policy.get("maxReplicas")), 0, where, "spec.elasticPolicy")
@@ -44,28 +45,28 @@ class PyTorchJob(kubeflow.TrainingJob):
 
 
 class TFJob(kubeflow.TrainingJob):
-    """kubeflow.org."""
+    """The operator that treats a Kubeflow TFJob as a gang."""
 
     kind, prefix, replica_specs = "TFJob", "tfjob", "tfReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
 
 
 class JAXJob(kubeflow.TrainingJob):
-    """kubeflow.org."""
+    """The operator that treats a Kubeflow JAXJob as a gang."""
 
     kind, prefix, replica_specs = "JAXJob", "jaxjob", "jaxReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
 
 
 class XGBoostJob(kubeflow.TrainingJob):
-    """kubeflow.org."""
+    """The operator that treats a Kubeflow XGBoostJob as a gang."""
 
     kind, prefix, replica_specs = "XGBoostJob", "xgboostjob", "xgbReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1"),)
 
 
 class PaddleJob(kubeflow.TrainingJob):
-    """kubeflow.org."""
+    """The operator that treats a Kubeflow PaddleJob as a gang."""
 
     kind, prefix, replica_specs = "PaddleJob", "paddlejob", "paddleReplicaSpecs"
     restart_policy = "OnFailure"

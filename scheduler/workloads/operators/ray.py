@@ -1,4 +1,4 @@
-"""KubeRay's pods in a PodGroup or an annotated gang: their labels show worker groups and replicas."""
+"""Infers worker groups and multi-host replicas from the labels of KubeRay pods in a PodGroup or an annotated gang."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,23 +11,23 @@ from scheduler.workloads.groups import group_labels, task_minimums
 
 API_GROUP = "ray.io"
 
-# Labels of pods; the last two only on those of a replica with several hosts.
+# Pod labels. The last two are only set in multi-host replicas.
 OWNER = "ray.io/originated-from-crd"
 NODE_TYPE = "ray.io/node-type"
 GROUP = "ray.io/group"
 REPLICA, HOST = "ray.io/worker-group-replica-name", "ray.io/replica-host-index"
 
 SUBMITTER = "submittergroup"
-"""KubeRay's task group of YuniKorn for the pod that submits a RayJob; Kueue calls its pod set otherwise."""
+"""The YuniKorn task group that KubeRay uses for a RayJob's submitter pod. Kueue's pod set has a different name."""
 
 
 class Ray(interfaces.Operator):
-    """ray.io."""
+    """Adds KubeRay-specific rules to gangs that other operators define, based on pod labels."""
 
     task_labels = (NODE_TYPE,)
 
     def is_cleanup(self, pod: pods.Pod) -> bool:
-        """KubeRay copies that pod from the head when all other pods are gone."""
+        """Return whether this is the Redis cleanup pod, which KubeRay copies from the head after all other pods are gone."""
         return pod.labels.get(NODE_TYPE) == "redis-cleanup"
 
     def is_irreplaceable(self, pod: pods.Pod) -> bool:
@@ -44,10 +44,11 @@ class Ray(interfaces.Operator):
 
 
 def worker_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:
-    """Return one replica for the head and for each worker group of a RayCluster whose group has only a sum that covers these.
+    """Infer per-group minimums for a RayCluster whose pod group declares only the total minimum `least`, or return None.
 
-    The pods do not carry ``minReplicas``. A worker group that has pods from the start most likely needs some. A replica
-    with several hosts works only whole, whether it is needed or not.
+    The head and each initial worker group need one replica, if `least` covers that. Pods do not carry ``minReplicas``,
+    but a group with pods from the start probably needs some. A multi-host replica is always all-or-nothing, even if it
+    is optional.
     """
     living = [pod for pod in members if not pod.gone]
     if not (all(GROUP in pod.labels for pod in living) and _is_unannotated(living)):
@@ -55,7 +56,7 @@ def worker_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Task
     # A group that an autoscaler has added since the start is not needed.
     started = any(pod.released for pod in living)
     needed = {_ray_group(pod) for pod in living if not started or pod.released or pod.node}
-    # Nor is one without protection, where the head and the protected workers make up the sum.
+    # A preemptible group is not needed either if the head and the protected workers reach the minimum.
     baseline = [pod for pod in living if pod.labels.get(NODE_TYPE) == "head" or group_labels.is_protected(pod)]
     if len(baseline) >= least and any(pod.labels.get(NODE_TYPE) == "worker" for pod in baseline):
         needed &= set(map(_ray_group, baseline))
@@ -75,12 +76,12 @@ def worker_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Task
 
 
 def _is_unannotated(living: Sequence[pods.Pod]) -> bool:
-    """Return whether no annotation of Muster says what some pods need."""
+    """Return whether none of the pods has an annotation that sets its role, rank, topology or minimum."""
     return all(task_minimums.may_part(pod) and names.MIN_MEMBER not in pod.annotations for pod in living)
 
 
 def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: task_minimums.Tasks) -> task_minimums.Tasks:
-    """Return the tasks that a group names, with whole replicas in the place of the pods of those with several hosts."""
+    """Refine a group's declared tasks so that each multi-host Ray replica becomes an all-or-nothing subgroup."""
     living = [pod for pod in members if not pod.gone]
     if not (tasks.plain and (hosts := _ray_hosts(living)) and _is_unannotated(living)):
         return tasks
@@ -90,9 +91,9 @@ def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: task_minimums.T
 
 @dataclass(frozen=True, slots=True)
 class _RayCluster:
-    """A RayCluster as a `task_minimums.Partitioned`: a replica with several hosts is a subgroup.
+    """Adapts a RayCluster to `task_minimums.Partitioned`, with each multi-host replica as a subgroup.
 
-    The tasks are those that its group has `named`, or else the other worker groups that are `needed`.
+    The tasks are `named` if the pod group declares any, and otherwise the single-host worker groups in `needed`.
     """
 
     minimum: int
@@ -121,7 +122,7 @@ class _RayCluster:
 
 
 def _ray_hosts(living: Iterable[pods.Pod]) -> dict[str, int]:
-    """Return ``numOfHosts`` of the worker groups with several, as far as their pods show it: they carry only an index."""
+    """Estimate ``numOfHosts`` of each multi-host worker group from the distinct host indexes on its pods."""
     indices: dict[str, set[str]] = defaultdict(set)
     for pod in living:
         if pod.labels.get(REPLICA) and HOST in pod.labels:

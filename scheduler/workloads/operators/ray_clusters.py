@@ -1,7 +1,7 @@
-"""RayCluster: a head and its worker groups, also where a RayJob or a RayService has created it.
+"""Treats a RayCluster's head and worker groups as a gang, including clusters created by a RayJob or RayService.
 
-A cluster of fixed size starts whole. One that scales itself needs ``minReplicas`` of each group, as in the PodGroups that
-KubeRay writes for Volcano. A replica with several hosts works only whole, so each is a role of its own.
+A fixed-size cluster needs all its pods. An autoscaling cluster needs ``minReplicas`` of each group, as in KubeRay's
+PodGroups for Volcano. A multi-host replica is all-or-nothing, so each is a separate role.
 """
 
 import itertools
@@ -24,11 +24,11 @@ HEAD = "headgroup"
 OWN_SEGMENTS = (names.SEGMENT_SIZE, well_known.KUEUE_SLICE_LEVEL, well_known.KUEUE_SLICE_LAYERS)
 
 CLUSTER_FIELDS = {"RayJob": "rayClusterSpec", "RayService": "rayClusterConfig"}
-"""Where other kinds have the spec of the cluster that they create."""
+"""The spec field in which a RayJob or RayService embeds its RayCluster spec."""
 
 
 class RayCluster(custom_workloads.CustomWorkload):
-    """ray.io."""
+    """The operator that treats a KubeRay RayCluster as a gang."""
 
     kind, prefix = KIND, "raycluster"
     watches = (custom_workloads.watch(ray.API_GROUP, KIND, "v1"),)
@@ -58,7 +58,7 @@ class RayCluster(custom_workloads.CustomWorkload):
         for group in spec.get("workerGroupSpecs") or ():
             name, scales = group["groupName"], bool(spec.get("enableInTreeAutoscaling"))
             parts += _of_group(group, f"{where}, worker group {name}", by_group[name], scales)
-        # What runs has to be the gang's minimum, or the gang would count as one that has lost the pods it needs.
+        # At least one running role must be required, or the gang would appear to have lost its required pods.
         running = [part for part in parts if _runs(part)]
         if running and all(part.optional for part in running):
             parts = [_needed(part) if part is running[0] else part for part in parts]
@@ -67,7 +67,7 @@ class RayCluster(custom_workloads.CustomWorkload):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """A RayJob ends with its head, and a head with devices would move with the gang."""
+        """Describe the gang. A RayJob's cluster is not movable if its head has devices, since losing the head ends the job."""
         [whole] = super().outline(identity, members, objects)
         head = (part for part in whole.parts if part.role == HEAD and outlines.has_devices(part.template))
         return (replace(whole, movable=not (outlines.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
@@ -76,7 +76,10 @@ class RayCluster(custom_workloads.CustomWorkload):
         return bool((self.described(identity, objects).get("spec") or {}).get("suspend"))
 
     def created_by(self, item: JsonObject) -> JsonObject | None:
-        """KubeRay copies their labels and annotations to the cluster. A RayJob may use an existing cluster instead."""
+        """Return the RayCluster that a RayJob or RayService will create, with the metadata that KubeRay copies to it.
+
+        Return None for other kinds, and for a RayJob that uses an existing cluster.
+        """
         field = (
             CLUSTER_FIELDS.get(item["kind"]) if str(item.get("apiVersion")).startswith(f"{ray.API_GROUP}/") else None
         )
@@ -99,7 +102,7 @@ def _of_group(
 
 
 def _counts(group: JsonObject, where: str) -> tuple[int, int, int]:
-    """Return the minimum and the present number of replicas of a group, as KubeRay counts them, and the pods of each."""
+    """Return a worker group's (minimum replicas, desired replicas, hosts per replica), as KubeRay computes them."""
     least, most = (
         outlines.amount(group.get(field), default, where, field, outlines.MAX_COMPLETIONS)
         for field, default in (("minReplicas", 0), ("maxReplicas", outlines.MAX_COMPLETIONS))
@@ -113,7 +116,7 @@ def _counts(group: JsonObject, where: str) -> tuple[int, int, int]:
 def _unnumbered(
     role: str, where: str, group: JsonObject, count: int, members: Sequence[pods.Pod]
 ) -> outlines.RoleOutline:
-    """Return a role whose pods have random names. Those above the count stay until the autoscaler has chosen which go."""
+    """Build a role for randomly named pods. Pods beyond `count` stay in it until the autoscaler chooses which to delete."""
     count = max(count, sum(map(_stays, members)))
     seated = tuple(outlines.IndexedPod(outlines.index(pod, REPLICA_INDEX), pod) for pod in members)
     return outlines.RoleOutline(
@@ -122,7 +125,10 @@ def _unnumbered(
 
 
 def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least: int) -> Iterator[outlines.RoleOutline]:
-    """Yield a role for each replica with several hosts, those that run first. KubeRay gives a new one the lowest free index."""
+    """Yield one role per multi-host replica, running replicas first. The first `least` roles are required.
+
+    Missing replicas get the lowest free indexes, as in KubeRay.
+    """
     _, wanted, hosts = _counts(group, where)
     by_index = defaultdict(list)
     for pod in members:
@@ -149,7 +155,7 @@ def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least:
 
 
 def _needed(part: outlines.RoleOutline) -> outlines.RoleOutline:
-    """Return a replica without which the gang does not start. As one segment it also joins a running gang only whole."""
+    """Mark a replica's role as required, and make it one segment so that it also joins a running gang all at once."""
     has_segments = any(key in part.annotations for key in OWN_SEGMENTS)
     return replace(part, optional=False, segment=None if has_segments else gangs.Segment(part.full, roles.ANYWHERE))
 
@@ -159,5 +165,5 @@ def _stays(pod: pods.Pod) -> bool:
 
 
 def _runs(part: outlines.RoleOutline) -> bool:
-    """Return whether a pod of a role has its devices."""
+    """Return whether the role has a non-terminating pod that was ungated by a plan or is bound with devices."""
     return any(_stays(seat.pod) and task_minimums.has_started(seat.pod) for seat in part.seated)

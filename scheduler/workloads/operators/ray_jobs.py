@@ -10,7 +10,7 @@ KIND = "RayJob"
 
 
 class RayJob(interfaces.Operator):
-    """ray.io."""
+    """Registers RayJobs for the Kueue admission check, which runs before their RayCluster exists."""
 
     watches = (
         custom_workloads.watch(ray.API_GROUP, KIND, "v1", purpose="Kueue asks about one before its RayCluster exists."),

@@ -9,7 +9,7 @@ from scheduler.workloads.groups import group_outlines
 
 
 class StandalonePod(interfaces.GangOperator):
-    """The last resort."""
+    """The fallback operator, which treats a pod that no other operator recognizes as a gang of one."""
 
     kind, prefix = identities.STANDALONE, "pod"
     provisional = True
@@ -23,19 +23,18 @@ class StandalonePod(interfaces.GangOperator):
     def outline(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
     ) -> tuple[outlines.GangOutline, ...]:
-        """Outline a pod that stands alone."""
         seated = tuple(outlines.IndexedPod(0, member) for member in members)
         where = f"pod {identity.namespace}/{identity.owner}"
         slots = range(0 if members and all(member.finished for member in members) else 1)
         part = outlines.RoleOutline("pod", where, slots, seated, full=1)
         owner = next((group_outlines.as_owner(member) for member in members), pods.Owner())
-        # A cleanup is the last stage of a larger gang, and has the minimum of that.
+        # A cleanup pod inherits a larger gang's minimum, so it counts as that gang's last stage.
         whole = outlines.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0
         return (outlines.GangOutline(identity, owner, where, (part,), in_all_stages=whole),)
 
     def replacement(
         self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
     ) -> interfaces.Replacement:
-        """A StatefulSet creates the next pod under the same name."""
+        """Return ``AT_ONCE`` if a controller, such as a StatefulSet, recreates the pod under the same name, else ``NONE``."""
         same_name = controllers.complete and not controllers.renamed
         return interfaces.Replacement.AT_ONCE if same_name else interfaces.Replacement.NONE

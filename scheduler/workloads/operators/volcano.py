@@ -1,4 +1,4 @@
-"""Volcano: its PodGroups with their tasks, subgroups and network tiers, its Queues, and its protection from eviction."""
+"""Volcano support: PodGroups with tasks, subgroups and network tiers, Queues, and protection from preemption."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
@@ -11,7 +11,7 @@ from scheduler.workloads.groups import batch_pod_groups, group_labels, group_obj
 
 KIND = "VolcanoPodGroup"
 JOB_API = "batch.volcano.sh/v1alpha1"
-"""Of Volcano's own Job. Its controller sums the pods up in ``minResources``."""
+"""The API version of Volcano's own Job, whose controller sets ``minResources`` to the sum of the pods' requests."""
 
 # Annotations or labels of pods.
 GROUPS = ("scheduling.k8s.io/group-name", "scheduling.volcano.sh/group-name")
@@ -21,19 +21,19 @@ PREEMPTABLE = "volcano.sh/preemptable"
 COOLDOWN = "volcano.sh/cooldown-time"
 
 ALLOWING = ("1", "t", "T", "true", "True", "TRUE")
-"""Volcano evicts a pod with `PREEMPTABLE` only for these values: any other protects, also one that is no Boolean."""
+"""The values of `PREEMPTABLE` that allow eviction in Volcano. Any other value protects the pod, even an invalid one."""
 
 NETWORK, POLICIES = "networkTopology", "subGroupPolicy"
 SIZE, LEAST_OF_POLICY = "subGroupSize", "minSubGroups"
 
 OF_POLICIES = ("name", "labelSelector", "matchLabelKeys")
-"""Fields of Volcano that only say which pods are a subgroup."""
+"""The subgroup policy fields that only define which pods form a subgroup."""
 
 OPEN = "Open"
 """The only state of a Queue in which Volcano starts its pods."""
 
 Tier = tuple[int, str]
-"""Number and name of the tier of a HyperNode of Volcano."""
+"""The tier number and tier name of a Volcano HyperNode."""
 
 TIER_REMEDY = (
     "a networkTopology holds with the mode hard, and a number only if the HyperNodes of its tier have one tierName"
@@ -51,19 +51,19 @@ UNREAD_TERMS = {
         f"to keep pods running, write a PodDisruptionBudget or {names.MIN_MEMBER}",
     ),
 }
-"""Volcano's annotations for how long a gang waits and how much of it leaves, each with what Muster has in its place."""
+"""Volcano's SLA and disruption budget annotations, which Muster ignores, each with advice on an alternative."""
 
 WAITING = ("kubeflow.org/v1", JOB_API)
-"""The APIs of jobs whose operators wait for the phase Inqueue. They delete the PodGroup when its job ends."""
+"""The API versions of jobs that create no pods until their PodGroup is Inqueue. They delete it when the job ends."""
 
 
 def read_state(item: dict[str, Any]) -> str:
-    """Project a Queue of Volcano to its state. It has none where Volcano's controller does not run."""
+    """Return a Volcano Queue's state. It defaults to Open, because it is unset where Volcano's controller does not run."""
     return str((item.get("status") or {}).get("state") or OPEN)
 
 
 def read_tier(item: dict[str, Any]) -> Tier:
-    """Project a HyperNode to its tier."""
+    """Return a HyperNode's (tier number, tier name)."""
     spec = item.get("spec") or {}
     return int(spec.get("tier") or 0), str(spec.get("tierName") or "")
 
@@ -90,11 +90,11 @@ HYPER_NODES = watched_kinds.WatchedKind(
 
 
 class PodGroup(group_objects.PodGroup):
-    """Of scheduling.volcano.sh."""
+    """A Volcano PodGroup (scheduling.volcano.sh)."""
 
     watch = group_objects.watch("scheduling.volcano.sh/v1beta1", KIND, "podgroups.volcano.sh")
     parts_field, preempts_only_to_minimum = POLICIES, True
-    # Muster does not write that phase: where Volcano runs too, its jobs would get past their queues.
+    # Muster never sets the Inqueue phase: if Volcano also runs, its jobs would bypass their queues.
     podless_advice = (
         "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
         "only Volcano's scheduler writes that. Then set status.phase of this one to Inqueue, "
@@ -107,7 +107,7 @@ class PodGroup(group_objects.PodGroup):
         return self._level(self.spec)
 
     def required(self, members: Iterable[pods.Pod]) -> str:
-        """The name of a tier gives way to a level that is written for Muster."""
+        """Return the level of the group's ``networkTopology``, or "" if a Muster or Kueue annotation overrides it."""
         notes = (outlines.annotations(self.item or {}), *(pod.annotations for pod in members))
         return "" if any(map(group_objects.has_level, notes)) else self.level
 
@@ -131,7 +131,7 @@ class PodGroup(group_objects.PodGroup):
         return max(sum(policy.size * policy.least for policy in self.policies()), super().least())
 
     def tasks(self) -> dict[str, int]:
-        """Volcano keeps no minimum of a task where their sum exceeds ``minMember``."""
+        """Return the ``minTaskMember`` minimums. As in Volcano, they are all 0 if their sum exceeds ``minMember``."""
         tasks = {
             name: outlines.amount(least, 0, self.where, f"spec.minTaskMember[{name}]")
             for name, least in (self.spec.get("minTaskMember") or {}).items()
@@ -151,11 +151,11 @@ class PodGroup(group_objects.PodGroup):
         return max(self.least(), chosen.least), chosen
 
     def policies(self) -> list[task_minimums.Policy]:
-        """Return the policies that say more than which pods share a domain."""
+        """Return the subgroup policies that set a size above 1 or a minimum count, and not only a topology."""
         return list(filter(None, map(self._policy, self._policies())))
 
     def subgroup_of(self, pod: pods.Pod) -> tuple[str, task_minimums.Policy | None]:
-        """Return the subgroup of a pod with its policy, if that is one of `policies`; otherwise its task."""
+        """Return a pod's (subgroup name, policy) if one of `policies` applies to it, and otherwise (task name, None)."""
         name, item = _partition(self._policies(), pod)
         return (name, policy) if (policy := self._policy(item)) else (self.task_of(pod), None)
 
@@ -180,13 +180,13 @@ class PodGroup(group_objects.PodGroup):
             yield f"spec.{key}"
 
     def _unread_of_policies(self, planned: bool, parted: bool) -> Iterator[str]:
-        """Yield the fields of its policies, but for sizes where it is `planned`, and levels where it is `parted`."""
+        """Yield the subgroup policy fields that Muster ignores. Sizes are honored if `planned`, and levels if `parted`."""
         for policy in self._policies():
             has_pods = policy.get("matchLabelKeys")
             read = {NETWORK: parted and has_pods and self._level(policy)}
             read |= dict.fromkeys((SIZE, LEAST_OF_POLICY), planned and has_pods)
             which = f" (of {_policy_name(policy)}, which has no matchLabelKeys)" if planned else ""
-            # The API server writes the size 1 where users write none.
+            # The API server defaults the size to 1.
             left = (key for key, value in policy.items() if value and not read.get(key) and (key, value) != (SIZE, 1))
             yield from (key + which * (key in (SIZE, LEAST_OF_POLICY)) for key in left)
 
@@ -203,14 +203,17 @@ class PodGroup(group_objects.PodGroup):
         )
 
     def _level(self, spec: JsonObject) -> str:
-        """Return the level that it or a policy requires. Volcano calls a tier by the node label from which it is made."""
+        """Return the topology level that the hard ``networkTopology`` of a PodGroup or policy requires, or "".
+
+        Volcano names a tier after the node label that defines it.
+        """
         network = spec.get(NETWORK) or {}
         if (network.get("mode") or "hard") != "hard":
             return ""
         if isinstance(highest := network.get("highestTierAllowed"), int):
             tiers = self.objects.tiers()
             level = _level_of_tier(highest, tiers)
-            # The user has written only a number, so a name that is no level is no reason to refuse the gang.
+            # The user only specified a number, so do not reject the gang if the tier's name is not a level.
             return "" if any(level == name for _, name in tiers) and not self.objects.is_level(level) else level
         return str(network.get("highestTierName") or "")
 
@@ -224,7 +227,7 @@ def hold_for_queue(
 
 
 class Volcano(interfaces.BatchScheduler):
-    """volcano.sh, and kube-batch before it."""
+    """Reads the PodGroups, Queues, labels and annotations of Volcano and its predecessor kube-batch."""
 
     watches, pod_group = (PodGroup.watch, HYPER_NODES, QUEUES), PodGroup
     gang_holds = (hold_for_queue,)
@@ -239,7 +242,7 @@ class Volcano(interfaces.BatchScheduler):
     )
 
     def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
-        """The pod's precedes that of its owner."""
+        """Return Volcano's queue key and the queue name. The pod's value overrides its owners'."""
         return QUEUE, group_labels.value(items[::-1], QUEUE)
 
     def protects(self, item: JsonObject) -> bool:
@@ -273,20 +276,21 @@ class Volcano(interfaces.BatchScheduler):
 
 
 def _cooldown_s(pod: pods.Pod) -> float | None:
-    """As in Volcano, the label comes first, and a value that is no duration is ignored."""
+    """Return a pod's Volcano cooldown in seconds, or None if unset or invalid. As in Volcano, the label takes precedence."""
     return group_objects.duration_s(pod.labels.get(COOLDOWN, pod.annotations.get(COOLDOWN)))
 
 
 def is_awaited(item: JsonObject) -> bool:
-    """Return whether the owner of a PodGroup is known to make no pods before a verdict."""
+    """Return whether a PodGroup's owner is a kind of job that creates no pods until the group's phase is Inqueue."""
     return any(each.get("apiVersion") in WAITING for each in item["metadata"].get("ownerReferences") or ())
 
 
 def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:
-    """Return the name of the highest tier that a number allows; "" where its HyperNodes have none.
+    """Translate ``highestTierAllowed`` to a level: the name of the highest allowed tier, or "" if it is missing or ambiguous.
 
-    Above its HyperNodes Volcano has one more tier, the whole cluster. A tier with several names means several networks.
-    Volcano then also allows the lower HyperNodes of a network that lacks the highest tier, so no one level says the same.
+    A number above all HyperNode tiers means the whole cluster. A tier with several names means several networks.
+    Volcano then also allows lower HyperNodes of a network that lacks the highest tier, which no single level can
+    express.
     """
     allowed = [number for number, _ in tiers if number <= highest]
     if len(allowed) == len(tiers) and allowed and max(allowed) < highest:
@@ -297,7 +301,7 @@ def _level_of_tier(highest: int, tiers: Collection[Tier]) -> str:
 
 
 def _partition(policies: Sequence[JsonObject], pod: pods.Pod) -> tuple[str, JsonObject]:
-    """Return name and policy of a pod's subgroup in Volcano, by the first policy whose labels it has; "" for none."""
+    """Return a pod's Volcano (subgroup name, policy), using the first policy that matches its labels, or ("", {})."""
     for policy in policies:
         values = [pod.labels.get(key, "") for key in policy.get("matchLabelKeys") or ()]
         wanted = node_selection.label_requirements(policy.get("labelSelector") or {})

@@ -1,4 +1,4 @@
-"""YuniKorn: applications whose pods list their task groups, and its queues."""
+"""YuniKorn support: applications, task groups and queues, all declared on pods."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -16,20 +16,20 @@ from scheduler.workloads.operators.spark import applications
 TASK_GROUP = "yunikorn.apache.org/task-group-name"
 TASK_GROUPS = "yunikorn.apache.org/task-groups"
 PREEMPTION = "yunikorn.apache.org/allow-preemption"
-"""With the value "false", a pod is evicted only if no others suffice."""
+"""With the value "false", a pod is preempted only as a last resort."""
 
 APPLICATIONS = ("yunikorn.apache.org/app-id", "applicationId", applications.APPLICATION)
-"""By the first of these that a pod has, YuniKorn knows whose task groups start together."""
+"""The keys for a pod's application ID, in order of precedence. An application's task groups start together."""
 OWN_APPLICATION = "-uniqueautogen"
-"""With this at the end of that name, each pod is an application of its own."""
+"""An application ID with this suffix makes each pod a separate application."""
 
 QUEUE = "yunikorn.apache.org/queue"
 SHORT_QUEUE = "queue"
-"""The older label. It has no prefix, so it counts only on pods that name an application."""
+"""The legacy queue label. It has no prefix, so it is only honored on pods with an application ID."""
 
 
 class YuniKorn(interfaces.BatchScheduler):
-    """yunikorn.apache.org."""
+    """Reads YuniKorn's pod labels and annotations."""
 
     scheduler_names, domain = ("yunikorn",), "yunikorn.apache.org"
     grouping_keys = (TASK_GROUP, TASK_GROUPS)
@@ -83,15 +83,13 @@ class YuniKorn(interfaces.BatchScheduler):
 
 
 def task_groups(pod: pods.Pod) -> dict[str, int]:
-    """Return the minimum of each task group of YuniKorn that a pod lists.
+    """Parse a pod's YuniKorn task-groups annotation into the minimum of each group.
 
-    YuniKorn keeps room for pods that do not exist yet. Spark's executors exist only once their driver runs, so a driver
-    that waits for devices needs none of them. Nor does a cluster of Ray need its submitter, which is made once it is ready.
+    Raise `BadInput` if it is malformed.
 
-    Raises
-    ------
-    BadInput
-        That can't be read.
+    YuniKorn reserves capacity for pods that do not exist yet, but Muster waits for them. So a Spark driver with devices
+    omits the executors, which it creates only once it runs. Ray pods omit the submitter, which is created once the
+    cluster is ready.
     """
     where, place = f"pod {pod.key}", group_labels.field(pod, TASK_GROUPS)
     try:
@@ -108,9 +106,12 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
 
 
 def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:
-    """Return the task groups of YuniKorn if there are several; once a gang has started, only within its minimum."""
+    """Return the minimums of the pods' YuniKorn task groups, or None unless there are several.
+
+    Once the gang has started, the minimums are waived if they add up to more than `least`.
+    """
     minimums, named = _listed(members), set(map(_task_group, members)) - {""}
-    # YuniKorn starts a pod of a task group that is not listed as any other pod: those that are listed may never come.
+    # YuniKorn treats a pod of an unlisted task group as an ordinary pod, and the listed groups may never get pods.
     if len({*minimums, *named}) < 2 or (named and named.isdisjoint(minimums)):
         return None
     if sum(minimums.values()) > least and any(pod.released for pod in members if not pod.gone):
@@ -119,7 +120,7 @@ def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks
 
 
 def _listed(members: Sequence[pods.Pod]) -> dict[str, int]:
-    """Return the largest minimum that some pods list for each task group."""
+    """Return, for each task group, the largest minimum that any of the pods declares."""
     minimums: dict[str, int] = {}
     for pod in members:
         for name, count in task_groups(pod).items() if not pod.finished or pod.ended else ():
@@ -128,13 +129,16 @@ def _listed(members: Sequence[pods.Pod]) -> dict[str, int]:
 
 
 def _unlisted(members: Sequence[pods.Pod]) -> Iterator[str]:
-    """Yield a sentence if pods name task groups that none of them lists; a driver of Spark may list more than counts."""
+    """Yield a warning if pods belong to a task group that no pod's task-groups annotation lists.
+
+    Gangs with a Spark driver that has devices are skipped, because `task_groups` filters its list.
+    """
     if any(pod.has_devices and applications.is_driver(pod) for pod in members):
         return
     try:
         listed = _listed(members)
     except ValueError:
-        return  # the gang is refused for it
+        return  # the gang is rejected for this error elsewhere
     if listed and (others := sorted(set(map(_task_group, members)) - {"", *listed})):
         yield (
             f"{TASK_GROUP} is {others[0]}, but {TASK_GROUPS} lists only {', '.join(sorted(listed))}; "

@@ -9,7 +9,7 @@ from scheduler.workloads.operators.spark import applications, driver_gates, driv
 
 
 class Spark(interfaces.Operator):
-    """spark-submit and the Spark operators."""
+    """Adds holds that start Spark executors together and keep drivers from deadlocking each other's executors."""
 
     task_labels = (applications.ROLE,)
     gang_holds = (executors.hold_for_executors, drivers.hold_for_earlier_executors)

@@ -12,29 +12,28 @@ APPLICATION = "spark-app-selector"
 """Label that a driver shares with its executors."""
 
 MIN_GPUS = "nvidia.com/gpu"
-"""Operators count the GPUs in ``minResources`` under this name, also those that pods claim."""
+"""The key under which Spark operators count GPUs in ``minResources``, including GPUs from claims."""
 
 
 MIB = Fraction(1, 2**20)
-"""Of one byte. A float would overflow on the amounts that the API server takes."""
+"""One byte in MiB, as a fraction. A float would overflow on quantities that the API server accepts."""
 
 PAUSE_S = 5.0
-"""A driver that has created no executor for so long creates no more; a held driver is evaluated again as often."""
+"""How long to wait for a driver to create another executor, and the interval for rechecking a held driver."""
 
 
 def is_driver(pod: pods.Pod) -> bool:
-    """Return whether a pod is a driver."""
     return pod.labels.get(ROLE) == "driver"
 
 
 def are_executors(workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether the pods with devices of a group are all executors."""
+    """Return whether a gang is another scheduler's pod group whose device pods are all Spark executors."""
     roles = {member.pod.labels.get(ROLE) for member in workload.members}
     return operators.of(workload.identity).of_batch_scheduler and roles == {"executor"}
 
 
 def amount(group: group_objects.PodGroup, name: str) -> Fraction:
-    """Return an amount in ``minResources``; 0 where it is missing or no quantity."""
+    """Return a resource's quantity in a PodGroup's ``minResources``, or 0 if it is missing or invalid."""
     try:
         return quantities.parse((group.spec.get("minResources") or {}).get(name, 0))
     except quantities.QuantityError:

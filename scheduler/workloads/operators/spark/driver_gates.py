@@ -1,4 +1,4 @@
-"""Keeps the gate on a driver of Spark without claims that would take the CPU or memory of earlier drivers' executors."""
+"""Keeps a Spark driver without claims gated if it would take CPU or memory that earlier drivers' executors need."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from scheduler.workloads.operators.spark import applications, turns
 
 @dataclass(frozen=True, slots=True)
 class _Resource:
-    """CPU or memory: its `key` in ``minResources``, by which `factor` that gives our unit, and what a pod asks or has."""
+    """Describes CPU or memory: its ``minResources`` key, the `factor` to Muster's unit, and a getter for a pod's amount."""
 
     name: str
     key: str
@@ -31,7 +31,7 @@ MEMORY = _Resource("memory", "memory", applications.MIB, lambda pod: pod.memory_
 
 @dataclass(frozen=True, slots=True)
 class _Application:
-    """A driver with its PodGroup, and with those of its executors that have a place."""
+    """A Spark driver with its PodGroup and its placed executors."""
 
     driver: pods.Pod
     group: group_objects.PodGroup
@@ -45,7 +45,10 @@ class _Application:
 def hold_driver(
     cluster: holds.ClusterView, identity: observed_gangs.Identity, pod: pods.Pod, now: float
 ) -> holds.Gated | None:
-    """Let drivers go in the order of their priorities and ages. All that are held are evaluated again at the same time."""
+    """Keep a Spark driver gated if it would take CPU or memory that the executors of earlier applications need.
+
+    Drivers are ungated by priority, then age. All held drivers are rechecked at the same time.
+    """
     if not (operators.of(identity).of_batch_scheduler and applications.is_driver(pod)):
         return None
     if cluster.awaits_labels(pod.nodes):
@@ -55,7 +58,10 @@ def hold_driver(
 
 
 def _waiting(cluster: holds.ClusterView, nodes: node_admission.Admission) -> Iterator[tuple[str, str]]:
-    """Yield the drivers for some nodes that have to wait, each with the reason. Nodes without GPUs have no executors."""
+    """Yield (UID, reason) for each driver with these node constraints that must stay gated.
+
+    Yield nothing if the matching nodes have no GPUs, because no executors run there.
+    """
     fleet, room = cluster.machine.scoring.topology, cluster.machine.snapshot
     usable = admissions.admitted(fleet, nodes).both & room.up
     if not fleet.gpus[usable].any():
@@ -75,7 +81,10 @@ def _waiting(cluster: holds.ClusterView, nodes: node_admission.Admission) -> Ite
 def _applications(
     cluster: holds.ClusterView, nodes: node_admission.Admission, usable: NDArray[np.bool_]
 ) -> Iterator[_Application]:
-    """Yield those whose drivers run on some nodes or ask for the same; those with a gate come last, in their order."""
+    """Yield the Spark applications whose driver runs on a `usable` node or is pending with the same node constraints.
+
+    Gated drivers come last, ordered by priority and then age.
+    """
     drivers = (pod for pod in cluster.with_label(applications.ROLE, "driver") if not (pod.gone or pod.deleting))
     there = (pod for pod in drivers if (_is_on(cluster, pod, usable) if pod.node else pod.nodes == nodes))
     for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
@@ -92,9 +101,10 @@ def _is_on(cluster: holds.ClusterView, pod: pods.Pod, usable: NDArray[np.bool_])
 
 
 def _beyond(every: list[_Application], resource: _Resource, limit: int) -> Iterator[pods.Pod]:
-    """Yield the gated drivers beside which those before them could not all end within a `limit`.
+    """Yield the gated drivers whose start could deadlock earlier applications, given `limit` units of a resource.
 
-    An application that asks for more is not waited for, and keeps what it has. Lower-priority ones do not count.
+    An application that needs more than the limit is assumed to hold its resources forever. Lower-priority applications
+    are ignored.
     """
     lacking = [(each.driver, share) for each in every if (share := each.share(resource)).lacks > 0]
     left = limit

@@ -1,4 +1,4 @@
-"""Holds a driver of Spark back that would take the GPUs of an earlier driver's executors: then neither might ever end."""
+"""Holds back a Spark driver that would take GPUs that an earlier driver's executors need, which could deadlock both."""
 
 from dataclasses import dataclass
 
@@ -12,7 +12,11 @@ from scheduler.workloads.operators.spark import applications, turns
 
 @dataclass(frozen=True, slots=True)
 class _Application:
-    """One that lacks executors, with its share in GPU milli and the nodes of its driver; executors may ask for others."""
+    """A Spark application that still lacks executors.
+
+    `share` is in milli-GPUs, `nodes` are the driver's node constraints, and `elsewhere` means that executors have
+    different ones.
+    """
 
     gang: gangs.Gang
     share: turns.Share
@@ -23,9 +27,9 @@ class _Application:
 def hold_for_earlier_executors(
     cluster: holds.ClusterView, workload: observed_gangs.ObservedGang, now: float
 ) -> holds.Verdict | None:
-    """Hold a new driver with GPUs if only beside it some application could never get all its executors.
+    """Hold a new Spark driver with GPUs if starting it could keep applications from ever getting all their executors.
 
-    What other gangs hold does not count: they end by themselves. Nor do lower-priority applications.
+    Other gangs are ignored, because they finish on their own. Lower-priority applications are ignored too.
     """
     asked, machine = workload.gang, cluster.machine
     if asked is None or machine.knows(workload.identity.key) or (own := _application(cluster, workload)) is None:
@@ -65,7 +69,7 @@ def hold_for_earlier_executors(
 
 
 def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGang) -> _Application | None:
-    """Return a gang as an application, None unless it has a driver with claims and lacks executors."""
+    """Return a gang's held and missing GPUs as an `_Application`, or None unless it has a GPU driver and lacks executors."""
     machine, whole = cluster.machine, _asked_milli(cluster, workload)
     if not whole or workload.gang is None:
         return None
@@ -78,7 +82,7 @@ def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGa
 
 
 def _asked_milli(cluster: holds.ClusterView, workload: observed_gangs.ObservedGang) -> int:
-    """Return the GPU milli in ``minResources`` of a group whose driver has claims and stays; 0 for other gangs."""
+    """Return the milli-GPUs in the ``minResources`` of a gang with an active Spark driver that has devices, else 0."""
     members = (member.pod for member in workload.members) if operators.of(workload.identity).of_batch_scheduler else ()
     drivers = (pod for pod in members if applications.is_driver(pod) and not (pod.gone or pod.deleting))
     group = next((batch_pod_groups.of(pod, cluster.objects) for pod in drivers), None)

@@ -1,4 +1,4 @@
-"""Starts the first executors of Spark together: its PodGroup has ``minMember: 1``, and counts them only in ``minResources``."""
+"""Starts a Spark application's first executors together. Its PodGroup counts them only in ``minResources``."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -10,15 +10,16 @@ from scheduler.workloads.groups import batch_pod_groups, group_objects
 from scheduler.workloads.operators.spark import applications
 
 NUMBER = "spark-exec-id"
-"""A driver counts its executors from 1, and uses no number again."""
+"""The label with an executor's number. A driver numbers executors from 1 and never reuses a number."""
 
 
 def hold_for_executors(
     cluster: holds.ClusterView, workload: observed_gangs.ObservedGang, now: float
 ) -> holds.Verdict | None:
-    """Have executors that have not started wait for each other, and need as many as those amounts are for.
+    """Hold a Spark application's first executors until as many exist as ``minResources`` implies, then require them all.
 
-    The driver creates them in batches, a second apart. Where it creates fewer, these suffice: people write the amounts too.
+    The driver creates executors in batches, one second apart. If it stops early, the existing ones are enough, because
+    ``minResources`` may be hand-written.
     """
     asked, members = workload.gang, [member.pod for member in workload.members]
     if asked is None or not applications.are_executors(workload):
@@ -40,9 +41,9 @@ def hold_for_executors(
 def _counts(
     group: group_objects.PodGroup, drivers: list[pods.Pod], executor: pods.Pod, request: requests.PodRequest
 ) -> Iterator[int]:
-    """Yield for how many executors each amount suffices beside the driver, the most exact first.
+    """Yield estimates of the executor count from ``minResources`` minus the driver's share: by GPUs, CPU, then memory.
 
-    The operator's sum of memory lacks the overhead that Spark adds.
+    Memory is the least exact, because the operator's total omits the overhead that Spark adds.
     """
     known = (
         (applications.MIN_GPUS, 1, 0, request.gpus),

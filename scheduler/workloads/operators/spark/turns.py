@@ -1,4 +1,4 @@
-"""Whether applications of Spark can all end, of which each keeps what it has until it gets the rest."""
+"""Deadlock avoidance, as in the banker's algorithm, for Spark applications that hold resources while waiting for more."""
 
 import bisect
 from collections.abc import Callable, Sequence
@@ -6,33 +6,35 @@ from typing import NamedTuple
 
 
 class Share(NamedTuple):
-    """What an application has of a resource, or will with its driver, and how much more its executors need."""
+    """The amount of a resource that an application holds, including its driver, and the amount its executors still need."""
 
     has: int
     lacks: int
 
     @property
     def whole(self) -> int:
-        """Return what it has with all its executors."""
+        """Return the application's total need with all its executors."""
         return self.has + self.lacks
 
 
 def can_end(shares: Sequence[Share], holds: Callable[[int], bool]) -> bool:
-    """Return whether some applications can get all their executors within a limit, each when those before have ended.
+    """Return whether the applications can finish one after another without deadlock.
 
-    One that asks for more than the limit is not waited for, and keeps what it has.
+    `holds` tests whether an amount fits.
+
+    An application that needs more than fits is assumed to hold its resources forever.
     """
     able = [each for each in shares if holds(each.whole)]
     return holds(_least(able, sum(each.has for each in shares) - sum(each.has for each in able)))
 
 
 def fitting(shares: Sequence[Share], limit: int) -> int:
-    """Return how many of the first applications can within a limit."""
+    """Return the length of the longest prefix of `shares` that can finish without deadlock within `limit`."""
     return bisect.bisect(range(1, len(shares) + 1), limit, key=lambda count: _least(shares[:count]))
 
 
 def _least(shares: Sequence[Share], held: int = 0) -> int:
-    """Return the limit within which they can, if so much is `held` for good."""
+    """Return the smallest capacity with which all applications can finish in turn, if `held` is permanently in use."""
     most = held
     for each in sorted(shares, key=lambda each: -each.lacks):  # the one that lacks most is served last
         held += each.has
