@@ -276,14 +276,46 @@ class GangIndex:
                 self.dirty[gang] = self._known[gang]
 
     def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
-        old, new = self._identity.pop(key, None), None
-        if old is not None and after is not None and _has_only_progressed(before, after):
+        """Reindex an added, modified or deleted pod, and queue the gangs that the change affects."""
+        old = self._identity.pop(key, None)
+        new: observed_gangs.Identity | None
+        if after is None:
+            new = None
+        elif old is not None and _has_only_progressed(before, after):
             new = old
-        elif after is not None:  # the pod exists, so its controller has given it an index or never will
+        else:  # the pod exists, so its controller has given it an index or never will
             new = identities.gang_of(after, self.objects) or identities.standalone(*key)
+        same_gang = old == new
+
         if old is not None and before is not None:  # the entry in `starting` is outdated
             self.starting.get(old.key, {}).pop(before.uid, None)
+        self._index_group(key, before, after, old, new)
+        if old is not None and not same_gang:
+            self._remove_member(key, old)
+        if old is not None and old.kind == "Pod":
+            self._count_single(before, exists=False)
+        if new is not None and new.kind == "Pod":
+            self._count_single(after, exists=True)
+        self._unindex_claims(key, before, after)
+        if after is not None and new is not None:
+            self._add_member(key, after, new)
+            self._queue_or_defer(new, before, after, same_gang)
+
+    def _index_group(
+        self,
+        key: mirror.Key,
+        before: pods.Pod | None,
+        after: pods.Pod | None,
+        old: observed_gangs.Identity | None,
+        new: observed_gangs.Identity | None,
+    ) -> None:
+        """Index a changed pod by its pod group, and queue the other gangs whose quorum depends on the pod.
+
+        `old` and `new` are the pod's gangs before and after the change.
+        """
         had, has = _for_quorum(before), _for_quorum(after)
+        if not (had or has):
+            return
         if had:
             _discard(self._grouped, (key[0], had[0]), key)
         if has:
@@ -293,38 +325,49 @@ class GangIndex:
             self._count_sharing(after, new, +1)
             for group in {each[0].partition("/")[2] for each in (had, has) if each}:
                 self._mark(sorted(self._linking.get((key[0], group), ())))
-        if old is not None and old != new:
-            self._members[old.key].pop(key, None)
-            if old.key in self._heeded:
-                self.dirty[old.key] = old
-            self._forget_empty(old)
-        self._count_single(before if old is not None and old.kind == "Pod" else None, False)
-        self._count_single(after if new is not None and new.kind == "Pod" else None, True)
+
+    def _remove_member(self, key: mirror.Key, gang: observed_gangs.Identity) -> None:
+        self._members[gang.key].pop(key, None)
+        if gang.key in self._heeded:
+            self.dirty[gang.key] = gang
+        self._forget_empty(gang)
+
+    def _unindex_claims(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
+        """Remove a changed pod from the users of its claims, and queue the other users' gangs if the change affects them."""
         for ref in before.claims if before else ():
             _discard(self._users, (key[0], ref.claim), key)
         if before is None or after is None or (before.gone, before.annotations) != (after.gone, after.annotations):
             self._beside(key[0], after or before)
-        if after is None or new is None:
-            return
-        self._identity[key] = new
-        self._known[new.key] = new
-        self._named[new.namespace, new.owner].add(new.key)
-        for link in _links(new):
-            self._linking[link].add(new.key)
-        self._members.setdefault(new.key, {})[key] = after
-        for ref in after.claims:
+
+    def _add_member(self, key: mirror.Key, pod: pods.Pod, gang: observed_gangs.Identity) -> None:
+        self._identity[key] = gang
+        self._known[gang.key] = gang
+        self._named[gang.namespace, gang.owner].add(gang.key)
+        for link in _links(gang):
+            self._linking[link].add(gang.key)
+        self._members.setdefault(gang.key, {})[key] = pod
+        for ref in pod.claims:
             if ref.claim:
                 self._users[key[0], ref.claim].add(key)
-        if new.kind == "Pod" and _is_bystander(after) and (before is None or (old == new and _is_bystander(before))):
+
+    def _queue_or_defer(
+        self, gang: observed_gangs.Identity, before: pods.Pod | None, after: pods.Pod, same_gang: bool
+    ) -> None:
+        """Queue the gang of an added or modified pod for reconciliation, unless the change is irrelevant or can wait."""
+        if gang.kind == "Pod" and _is_bystander(after) and (before is None or (same_gang and _is_bystander(before))):
             return
-        self._heeded[new.key] = new
-        runs = bool(after.node) and not (after.finished or after.deleting)
-        cools = any(key in after.labels or key in after.annotations for key in operators.registry().cooldown_keys)
-        same = _alike(before, after, "version", *(pods.PROGRESS if runs and not cools else ()))
-        if old == new and before is not None and (same or self._is_deferred(new.key, before, after)):
-            self.starting.setdefault(new.key, {})[after.uid] = after
-        elif not ((before is None or (old == new and _got_claims(before, after))) and self._is_forming(new.key, after)):
-            self._mark_now(new)
+        self._heeded[gang.key] = gang
+        if before is None:
+            arrives = True
+        elif not same_gang:
+            arrives = False
+        elif _is_routine_update(before, after) or self._is_deferred(gang.key, before, after):
+            self.starting.setdefault(gang.key, {})[after.uid] = after
+            return
+        else:
+            arrives = _got_claims(before, after)
+        if not (arrives and self._is_forming(gang.key, after)):
+            self._mark_now(gang)
 
     def _mark_now(self, gang: observed_gangs.Identity) -> None:
         self.dirty[gang.key] = gang
@@ -443,6 +486,18 @@ def _is_bystander(pod: pods.Pod | None) -> bool:
 def _has_only_progressed(before: pods.Pod | None, after: pods.Pod) -> bool:
     """Return whether an unfinished pod changed only in status, claims or node, so that its gang stays the same."""
     return before is not after and not after.finished and _alike(before, after, *pods.STATUS, "claims", "node")
+
+
+def _is_routine_update(before: pods.Pod, after: pods.Pod) -> bool:
+    """Return whether only a pod's resourceVersion changed, or the startup progress of a running pod.
+
+    Progress does matter for a pod with a preemption cooldown, which begins when the pod starts.
+    """
+    runs = bool(after.node) and not (after.finished or after.deleting)
+    cools = any(key in after.labels or key in after.annotations for key in operators.registry().cooldown_keys)
+    if runs and not cools:
+        return _alike(before, after, "version", *pods.PROGRESS)
+    return _alike(before, after, "version")
 
 
 def _got_claims(before: pods.Pod, after: pods.Pod) -> bool:

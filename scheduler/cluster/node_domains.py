@@ -233,11 +233,12 @@ def _misfits(
         before = (step for step in steps if step in machines and (step in settled or name not in settled))
         other = next((owner[gpu.uuid] for gpu in machines[name].gpus if owner.get(gpu.uuid, name) != name), "")
         clash = next((step for step, level in steps.items() if level_of.get(step, level) != level), "")
+        named_like_domain = name if name in level_of else ""
         if other:
             yield name, f"has a GPU with the uuid of one in node {other}"
         elif clash:
             yield name, f"domain {clash} is of another level on other nodes: label all nodes with the same levels"
-        elif taken := next(before, name if name in level_of else ""):
+        elif taken := next(before, named_like_domain):
             yield name, f"domain {taken} has the name of a node"
         else:
             level_of |= steps

@@ -119,7 +119,9 @@ class PlanProgress:
 
 
 def _step(pod: pods.Pod) -> int:
-    return _BOUND if pod.node else _UNGATED if pod.released else _GATED
+    if pod.node:
+        return _BOUND
+    return _UNGATED if pod.released else _GATED
 
 
 def _advances(before: claims.Claim, after: claims.Claim) -> bool:

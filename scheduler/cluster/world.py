@@ -57,7 +57,9 @@ def read_ordinals(item: dict[str, Any]) -> range:
     """Return the range of pod ordinals that a StatefulSet should have. It is empty while the set is being deleted."""
     spec = item.get("spec") or {}
     first, replicas = (spec.get("ordinals") or {}).get("start") or 0, spec.get("replicas")
-    wanted = 0 if "deletionTimestamp" in item["metadata"] else 1 if replicas is None else replicas
+    if "deletionTimestamp" in item["metadata"]:
+        return range(first, first)
+    wanted = 1 if replicas is None else replicas
     return range(first, first + wanted)
 
 
@@ -534,33 +536,48 @@ class World:
 
     def _allocated(self, change: mirror.Change) -> None:
         """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
-        if change.after is not None and change.after.reach:
-            self.look_for(node_admission.Admission(terms=change.after.reach))
-        for row in change.before.rows or () if change.before else ():
-            self.on_pool.get(row.pool, {}).pop(change.key, None)
+        key, before, after = change.key, change.before, change.after
+        if after is not None and after.reach:
+            self.look_for(node_admission.Admission(terms=after.reach))
+        if before is not None and before.rows:
+            self._unindex_devices(key, before, after)
+        if after is not None and after.rows:
+            self._index_devices(key, after)
+        for claim, step in ((after, 1), (before, -1)):
+            if claim is not None and claim.rows:
+                self.fleet_changed |= self.live.count_use(claim.rows, step)
+
+        self.standalone.pop(key, None)
+        self.unsettled.discard(key)
+        self.foreign_changed |= self.foreign_claims.pop(key, None) is not None
+        if after is None:
+            return
+        has_other_consumer = any("/" in user for user in after.reserved)
+        if after.rows and (has_other_consumer or after.owner.kind != "Pod"):
+            self.standalone[key] = after
+            self.unsettled.add(key)
+        if after.node and not all(map(self.options.plans, after.rows)):
+            self.foreign_claims[key], self.foreign_changed = after, True
+
+    def _unindex_devices(self, key: mirror.Key, before: claims.Claim, after: claims.Claim | None) -> None:
+        """Remove a claim from the index of its previous pools, and forget its renamed GPUs if the allocation changed."""
+        for row in before.rows or ():
+            self.on_pool.get(row.pool, {}).pop(key, None)
             if not self.on_pool.get(row.pool):
                 self.on_pool.pop(row.pool, None)
             self.moved_pools.add(row.pool)
             self.fleet_changed |= row.pool in self.live.renamed
-            if change.after is None or change.after.rows != change.before.rows:
-                self.live.renamed.get(row.pool, {}).pop((change.before.uid, row.device), None)
-        for row in change.after.rows or () if change.after else ():
-            self.on_pool.setdefault(row.pool, {})[change.key] = change.after
+            if after is None or after.rows != before.rows:
+                self.live.renamed.get(row.pool, {}).pop((before.uid, row.device), None)
+
+    def _index_devices(self, key: mirror.Key, claim: claims.Claim) -> None:
+        """Index an allocated claim by its pools, and record any of its GPUs that were renamed since the allocation."""
+        for row in claim.rows or ():
+            self.on_pool.setdefault(row.pool, {})[key] = claim
             self.moved_pools.add(row.pool)
-        for row, uuid in change.after.planned_gpus() if change.after else ():
-            self.live.note_gpu(change.after.uid, row, uuid)
+        for row, uuid in claim.planned_gpus():
+            self.live.note_gpu(claim.uid, row, uuid)
             self.fleet_changed |= row.pool in self.live.renamed
-        for claim, step in ((change.after, 1), (change.before, -1)):
-            self.fleet_changed |= bool(claim and claim.rows and self.live.count_use(claim.rows, step))
-        self.standalone.pop(change.key, None)
-        self.unsettled.discard(change.key)
-        held = change.after and any("/" in user for user in change.after.reserved)
-        if change.after and change.after.rows and (held or change.after.owner.kind != "Pod"):
-            self.standalone[change.key] = change.after
-            self.unsettled.add(change.key)
-        self.foreign_changed |= self.foreign_claims.pop(change.key, None) is not None
-        if change.after and change.after.node and not all(map(self.options.plans, change.after.rows)):
-            self.foreign_claims[change.key], self.foreign_changed = change.after, True
 
     def _ask(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
         """Update the counts in `device_kinds` after the spec of a claim or claim template changed."""

@@ -195,16 +195,26 @@ class CheckedWorkloads:
         self.workloads[uid] = workload
         self._releases.changed(workload)
         case = self._cases.get(uid)
+        self._track_lost_quota(workload, case, states)
+        if not states or not workload.reserved:
+            return self._close(uid, _ended(workload))
+        if case is None:
+            return self._open(workload, now) if states & {"Pending", "Ready"} else []
+        return self._update_case(case, workload, states, now)
+
+    def _track_lost_quota(self, workload: kueue.Workload, case: _Case | None, states: set[str]) -> None:
+        """Record whether a Workload has lost its quota, so that the next `tick` resets its check."""
+        uid = workload.uid
         if not workload.true.isdisjoint(("QuotaReserved", "Evicted", "Finished")):
             self._lost.pop(uid, None)
         elif case is not None and (case.runs or case.pending):
             self._lost[uid] = NOT_STOPPED if case.runs and not case.workload.admitted else NO_QUOTA
         if uid in self._lost or ("Ready" in states and not workload.reserved):
             self._without_quota.add(uid)
-        if not states or not workload.reserved:
-            return self._close(uid, _ended(workload))
-        if case is None:
-            return self._open(workload, now) if states & {"Pending", "Ready"} else []
+
+    def _update_case(self, case: _Case, workload: kueue.Workload, states: set[str], now: float) -> list[Effect]:
+        """Handle an update of a Workload that has quota and was already submitted to the planner."""
+        uid = workload.uid
         before, case.workload = case.workload, workload
         if before.unclaimed and not workload.unclaimed and _is_standing(case):
             effects = self._open(workload, now)  # move the reserved devices to the gang of its job
@@ -215,7 +225,7 @@ class CheckedWorkloads:
         if (_is_kept(case) and changed) or (_is_awaited(case) and _assignments(before) != _assignments(workload)):
             # Do not cancel first: other gangs could take the devices before the new request.
             return self._open(workload, now)
-        outdated = SCALED if scaled else GOES_ON if _goes_on(before, workload) else ""
+        outdated = _outdated_message(before, workload, scaled)
         if outdated and isinstance(case.answer, reservation_answer.Start) and (case.answer.gang or case.runs):
             case.answer, case.reworded = replace(case.answer, message=outdated), True
         if case.again_at is not None:
@@ -333,7 +343,8 @@ class CheckedWorkloads:
             return []
         if isinstance(case.answer, reservation_answer.Start) and not case.answer.gang:
             return []  # no devices are reserved
-        if now - case.since <= (self.answer_s if case.answer is None else self.hold_s):
+        timeout_s = self.answer_s if case.answer is None else self.hold_s
+        if now - case.since <= timeout_s:
             return []
         what = "no decision" if case.answer is None else "not all pods were created"
         message = f"{what} within {now - case.since:.0f} s; the reserved devices were freed"
@@ -448,6 +459,13 @@ def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
         message = f"spec.parameters names {check.parameters}, but this check takes none: remove spec.parameters"
     if (check.active, check.message) != (active, message):
         yield Activate(check, active, reason, message)
+
+
+def _outdated_message(before: kueue.Workload, after: kueue.Workload, scaled: bool) -> str:
+    """Return the new message for a Ready check whose job was scaled or has partly completed, or "" to keep the old one."""
+    if scaled:
+        return SCALED
+    return GOES_ON if _goes_on(before, after) else ""
 
 
 def _goes_on(before: kueue.Workload, after: kueue.Workload) -> bool:

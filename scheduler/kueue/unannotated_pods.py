@@ -22,7 +22,8 @@ def text(known: world.World, identity: observed_gangs.Identity, workload: kueue.
     own = (pod for pod in known.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
     living = (pod for pod in own if pod.has_devices and not (pod.gone or pod.deleting))
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
-    if len(names) <= (1 if identities.late_pod_set(workload.owner.kind) else 0):
+    tolerated = 1 if identities.late_pod_set(workload.owner.kind) else 0
+    if len(names) <= tolerated:
         return ""
     if not workload.admitted:
         return (

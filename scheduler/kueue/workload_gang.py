@@ -139,27 +139,10 @@ def _whole(asked: kueue.Workload, raw: JsonObject) -> kueue.Workload:
 def _gang(
     asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> observed_gangs.ObservedGang:
-    asked, identity = _completed(asked, raw, view), identities.of_workload(raw)
+    """Predict a Workload's gang from the best source: its owner object, its existing plain pods, or its pod sets."""
+    asked = _completed(asked, raw, view)
     every = asked.podsets
-    if identity is not None and (unmarked := unannotated_pods.text(view.known, identity, asked)):
-        raise NoGang(unmarked) if asked.admitted else outlines.NotYet(unmarked)
-    if identity is not None and identity.kind == well_known.KUEUE_POD_GROUP:
-        members = list(view.known.gangs.members(identity.key))
-        asked = _with_common_volumes(_with_preferences(_without_old_pins(asked, members), members), members, view)
-    podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
-    if not podsets:
-        raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
-    _check_queue(asked, view)
-    asked = replace(asked, podsets=_of_gang(identity, podsets, asked) if identity else ())
-    if (
-        not (identity and asked.podsets)
-        or _started_singly(asked, raw, view)
-        or _of_other_gangs(identity, asked, raw, view)
-    ):
-        raise NoGang(
-            f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed when they are "
-            "created"
-        )
+    identity, asked = _reservable(asked, raw, view, compiled)
     # A MultiKueue copy has no owner UID: its job is created only in the cluster that admits it.
     first, operator = None, operators.registry().workloads.get(identity.kind)
     if operator and asked.owner.uid:
@@ -171,6 +154,55 @@ def _gang(
         return _bound(*first, asked, view, compiled)
     if identity.kind in PLAIN and (seen := _of_pods(identity, replace(asked, podsets=every), view, compiled)):
         return seen
+    return _of_pod_sets(identity, asked, view, compiled)
+
+
+def _reservable(
+    asked: kueue.Workload, raw: JsonObject, view: gang_views.GangView, compiled: fleet.Compiled
+) -> tuple[observed_gangs.Identity, kueue.Workload]:
+    """Return a Workload's gang identity, and the Workload reduced to the pod sets that can use a device reservation.
+
+    Raise `NoGang` if there are no such pod sets.
+    """
+    identity = identities.of_workload(raw)
+    if identity is not None:
+        _check_annotated(identity, asked, view)
+        asked = _with_pod_details(identity, asked, view)
+    podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
+    if not podsets:
+        raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
+    _check_queue(asked, view)
+    if identity is not None:
+        asked = replace(asked, podsets=_of_gang(identity, podsets, asked))
+        if asked.podsets and not _started_singly(asked, raw, view) and not _of_other_gangs(identity, asked, raw, view):
+            return identity, asked
+    raise NoGang(
+        f"the pods of {asked.owner.kind or 'Workload'} {asked.owner.name or asked.key} are placed when they are created"
+    )
+
+
+def _check_annotated(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:
+    """Raise if the job's existing pods lack the gang annotation: `NotYet` before admission, and `NoGang` after it."""
+    if message := unannotated_pods.text(view.known, identity, asked):
+        raise NoGang(message) if asked.admitted else outlines.NotYet(message)
+
+
+def _with_pod_details(
+    identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView
+) -> kueue.Workload:
+    """Correct the templates of a plain pod group's Workload from its real pods. Return other Workloads unchanged."""
+    if identity.kind != well_known.KUEUE_POD_GROUP:
+        return asked
+    members = view.known.gangs.members(identity.key)
+    asked = _without_old_pins(asked, members)
+    asked = _with_preferences(asked, members)
+    return _with_common_volumes(asked, members, view)
+
+
+def _of_pod_sets(
+    identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compiled
+) -> observed_gangs.ObservedGang:
+    """Build a Workload's gang directly from its pod sets, with one role for each."""
     parts = tuple(_role(asked, podset, view, compiled) for podset in asked.podsets)
     gang = gangs.Gang(
         name=identity.key,
@@ -178,6 +210,7 @@ def _gang(
         min_member=min(_minimum(asked), sum(part.count for part in parts)),
     )
     sets = {podset.name: podset for podset in asked.podsets}
+    operator = operators.registry().workloads.get(identity.kind)
     item = operator.owner(identity, view.objects) if operator else None
     if identity.kind == identities.ANNOTATED:
         item = operators.of(identity).described(identity, view.objects)
@@ -299,7 +332,8 @@ def _of_gang(
     """Return the pod sets whose pods will join this gang. Reserving for other sets would block their own pods."""
     written = {podset.name: identities.written_name(podset.template) for podset in podsets}
     named = identity.kind == identities.ANNOTATED and identity.owner in written.values()
-    own = tuple(podset for podset in podsets if written[podset.name] == (identity.owner if named else ""))
+    gang_name = identity.owner if named else ""
+    own = tuple(podset for podset in podsets if written[podset.name] == gang_name)
     only_late = not named and all(podset.name == identities.late_pod_set(asked.owner.kind) for podset in own)
     return () if only_late else own
 

@@ -326,6 +326,23 @@ def _minimum(
     by_role = on_pods or (operators.of(outline.identity).role_minimums and any(part.least for part in outline.parts))
     wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, outline.where, names.MIN_MEMBER, updated) or 0
+    _check_within_size(minimum, outline, size)
+    if updated and outline.min_member > 1:
+        minimum = 0  # once the group has started, its own minimum tracks its pods
+    _check_matches_group(minimum, outline, gang_roles)
+    if any(part.least for part in outline.parts):
+        return min(max(minimum, size - spare, 1), size) if minimum or spare else 0
+    if not minimum and outline.min_member:
+        without_devices = sum(len(part.slots) for part in outline.parts) - size  # the owner's minimum includes them
+        minimum = max(1, outline.min_member - without_devices)
+    by_task = any(part.task_minimums for part in outline.parts)
+    if on_pods or by_task:
+        minimum = max(minimum, size - spare)
+    return min(minimum, size)
+
+
+def _check_within_size(minimum: int, outline: outlines.GangOutline, size: int) -> None:
+    """Raise `BadInput` if the min-member annotation of an unstarted gang exceeds its number of pods."""
     most = outline.in_all_stages if outline.in_all_stages > outline.full else size  # a smaller stage needs all pods
     # A started gang may shrink as pods succeed or its owner scales down, and continues with the remaining pods.
     started = any(seat.pod.released for part in outline.parts for seat in part.seated)
@@ -337,8 +354,10 @@ def _minimum(
             value=str(minimum),
             remedy=f"write at most {most}",
         )
-    if updated and outline.min_member > 1:
-        minimum = 0  # once the group has started, its own minimum tracks its pods
+
+
+def _check_matches_group(minimum: int, outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> None:
+    """Raise `BadInput` if the min-member annotation contradicts the minimum of the gang's pod group."""
     if minimum and outline.min_member > 1 and minimum != outline.min_member:
         named = any(names.ROLE in pod.annotations for role in gang_roles for pod in _pods(role))
         may_wait = named and minimum < outline.min_member and not any(part.role for part in outline.parts)
@@ -349,13 +368,6 @@ def _minimum(
             field=f"metadata.annotations[{names.MIN_MEMBER}]",
             remedy=f"{of_role}remove the annotation",
         )
-    if any(part.least for part in outline.parts):
-        return min(max(minimum, size - spare, 1), size) if minimum or spare else 0
-    beside = sum(len(part.slots) for part in outline.parts) - size
-    """The number of pods without devices, which the owner's minimum includes."""
-    minimum = minimum or (outline.min_member and max(1, outline.min_member - beside))
-    by_task = any(part.task_minimums for part in outline.parts)
-    return min(max(minimum, size - spare) if on_pods or by_task else minimum, size)
 
 
 def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:

@@ -135,8 +135,10 @@ def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | No
     Return None if no PodGroup has a PriorityClass.
     """
     classes = [_priority_class(pod, objects) for pod in members]
+    if not any(classes):
+        return None
     pairs = zip(members, classes, strict=True)
-    return min(own["value"] if own else pod.priority for pod, own in pairs) if any(classes) else None
+    return min(own["value"] if own else pod.priority for pod, own in pairs)
 
 
 def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:

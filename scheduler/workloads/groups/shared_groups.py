@@ -31,7 +31,8 @@ def share(
     living = [pod for pod in members if not pod.gone]
     named: dict[str, list[pods.Pod]] = defaultdict(list)
     for pod in living:
-        if key := group_rules.key_of(pod) if has_templates else pod.group:
+        key = group_rules.key_of(pod) if has_templates else pod.group
+        if key:
             named[key].append(pod)
     # Succeeded pods and the pods of later stages could belong to any of the gang's groups.
     absent = max(0, sum(stage.full for stage in stages) - len(living))

@@ -174,9 +174,15 @@ class PodGroup(group_objects.PodGroup):
     def unread(self, planned: bool, members: Sequence[pods.Pod] = ()) -> Iterator[str]:
         if (root := self.subgroups()) and (not planned or root.has_choice(of_nested=True)):
             yield LEAST_SUBGROUPS + (" for subgroups with subgroups (those that have their pods are needed)" * planned)
-        elif tree.lacks_children() if (tree := self._tree()) else self.spec.get(LEAST_SUBGROUPS):
+        elif self._lacks_subgroups():
             yield f"{LEAST_SUBGROUPS} (above the number of subgroups)"
         yield from super().unread(planned, members)
+
+    def _lacks_subgroups(self) -> bool:
+        """Return whether any ``minSubGroup`` exceeds the number of subgroups that it applies to."""
+        if tree := self._tree():
+            return tree.lacks_children()
+        return bool(self.spec.get(LEAST_SUBGROUPS))
 
     def _unread_field(self, key: str, value: Any, planned: bool, members: Sequence[pods.Pod]) -> Iterator[str]:
         if key in (DELAY[0], STALENESS[0]):

@@ -151,7 +151,9 @@ class Koordinator(interfaces.BatchScheduler):
     def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
         level, is_all = gathered([member.pod for member in workload.members], objects)
         rest = f"of {GATHER} only MustGather in {level} is read; {unread_keys.remedy_for('segment-size')}"
-        return {GATHER: "" if is_all else rest} if level and operators.of(workload.identity).of_batch_scheduler else {}
+        if not (level and operators.of(workload.identity).of_batch_scheduler):
+            return {}
+        return {GATHER: "" if is_all else rest}
 
 
 def _of_linked(

@@ -85,8 +85,12 @@ def _applications(
 
     Gated drivers come last, ordered by priority and then age.
     """
+
+    def uses_nodes(pod: pods.Pod) -> bool:
+        return _is_on(cluster, pod, usable) if pod.node else pod.nodes == nodes
+
     drivers = (pod for pod in cluster.with_label(applications.ROLE, "driver") if not (pod.gone or pod.deleting))
-    there = (pod for pod in drivers if (_is_on(cluster, pod, usable) if pod.node else pod.nodes == nodes))
+    there = filter(uses_nodes, drivers)
     for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
         identity = cluster.gang_of(pod)
         group = batch_pod_groups.of(pod, cluster.objects)
