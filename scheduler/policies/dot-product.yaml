@@ -1,4 +1,4 @@
-# FGD study: smallest dot product of free and asked.
+# FGD study: smallest dot product of free and requested.
 apiVersion: muster.dev/v1alpha1
 kind: ScoringPolicy
 metadata:

@@ -1,5 +1,5 @@
 # Kueue topology-aware scheduling down to hosts, BestFit order; first-fit devices below it.
-# Kueue places lone pods too, on the host with the least room.
+# Kueue places standalone pods too, on the host with the least capacity.
 apiVersion: muster.dev/v1alpha1
 kind: ScoringPolicy
 metadata:
